@@ -110,9 +110,10 @@ class Section:
         """Return flowyarn's median divided by the peer's, for each case that both completed."""
         medians = {(s.case, s.system): s.median(metric) for s in self.series}
         return {
-            case: own / other
+            case: flowyarn_median / other
             for case in self.cases
-            if (own := medians.get((case, FLOWYARN))) and (other := medians.get((case, peer)))
+            if (flowyarn_median := medians.get((case, FLOWYARN)))
+            and (other := medians.get((case, peer)))
         }
 
 

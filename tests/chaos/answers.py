@@ -34,11 +34,14 @@ def _rows(file: Path) -> Iterator[tuple[int, ...]]:
 
 def difference(expected: Iterable[Hashable], actual: Iterable[Hashable]) -> Iterator[str]:
     """Yield descriptions of missing and unexpected rows, with examples."""
-    wanted, got = Counter(expected), Counter(actual)
-    for what, rows in (("missing", wanted - got), ("unexpected", got - wanted)):
+    expected_rows, actual_rows = Counter(expected), Counter(actual)
+    for label, rows in (
+        ("missing", expected_rows - actual_rows),
+        ("unexpected", actual_rows - expected_rows),
+    ):
         if rows:
             examples = ", ".join(map(str, sorted(rows)[:EXAMPLES]))
             yield (
-                f"{rows.total()} {what} ({wanted.total()} expected in total), for example "
+                f"{rows.total()} {label} ({expected_rows.total()} expected in total), for example "
                 f"{examples}"
             )

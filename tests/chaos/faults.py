@@ -105,13 +105,13 @@ class Faults:
 
     def _newest(self, pattern: str) -> int:
         """Return the highest checkpoint ID that matches `pattern`, or 0."""
-        found = [path.parts for path in self._checkpoints.glob(f"*/{pattern}")]
+        path_parts = [path.parts for path in self._checkpoints.glob(f"*/{pattern}")]
         depth = len(self._checkpoints.parts) + 1
-        return max((int(parts[depth].removeprefix("chk-")) for parts in found), default=0)
+        return max((int(parts[depth].removeprefix("chk-")) for parts in path_parts), default=0)
 
     def _run_due_repairs(self, now: float) -> None:
-        while due := [one for one in self._mend if one[0] <= now]:
-            first = min(due, key=lambda one: one[0])
+        while due := [repair for repair in self._mend if repair[0] <= now]:
+            first = min(due, key=lambda repair: repair[0])
             self._mend.remove(first)
             first[1]()
 
@@ -125,29 +125,29 @@ class Faults:
         faults = [self._kill, self._kill, self._kill, self._send_to_sleep, self._fill_disk]
         fault = self._chance.choice([*faults, self._refuse, self._rescale, self._rescale])
         victims = ["slot", "slot", "TaskManager", "zygote", "coordinators", "JobManager"]
-        what = self._chance.choice(victims)
+        victim = self._chance.choice(victims)
         which = self._chance.random()
         with suppress(psutil.NoSuchProcess, FileNotFoundError):
-            fault(what, which)
+            fault(victim, which)
 
     # ---------------------------------------------------------------------------- processes
 
-    def _kill(self, what: str, which: float) -> None:
-        process = self._pick(what, which) if what != self._spare else None
+    def _kill(self, victim: str, which: float) -> None:
+        process = self._pick(victim, which) if victim != self._spare else None
         if process is None:
             return
-        self._record_fault(f"kill -9 {what} {process.pid}")
+        self._record_fault(f"kill -9 {victim} {process.pid}")
         process.send_signal(signal.SIGKILL)
-        if what == "TaskManager":
+        if victim == "TaskManager":
             self._later((0.0, 3.0), self._cluster.start_task_manager)
-        if what == "JobManager":
+        if victim == "JobManager":
             self._later((0.0, 3.0), self._start_job_manager)
 
     def _start_job_manager(self) -> None:
         self._cluster.start_job_manager()
 
-    def _send_to_sleep(self, what: str, which: float) -> None:
-        process = self._pick(what, which)
+    def _send_to_sleep(self, victim: str, which: float) -> None:
+        process = self._pick(victim, which)
         if process is None:
             return
 
@@ -157,27 +157,27 @@ class Faults:
 
         process.send_signal(signal.SIGSTOP)
         self._record_fault(
-            f"{what} {process.pid} suspended for {self._later(_SLEEP_S, wake):.1f} s"
+            f"{victim} {process.pid} suspended for {self._later(_SLEEP_S, wake):.1f} s"
         )
 
     def _job_managers(self) -> list[subprocess.Popen[bytes]]:
         return [self._cluster.job_manager]
 
-    def _pick(self, what: str, which: float) -> psutil.Process | None:
-        found = list(self._processes(what))
-        return found[int(which * len(found))] if found else None
+    def _pick(self, victim: str, which: float) -> psutil.Process | None:
+        candidates = list(self._processes(victim))
+        return candidates[int(which * len(candidates))] if candidates else None
 
-    def _processes(self, what: str) -> Iterator[psutil.Process]:
-        if what in ("JobManager", "coordinators"):
+    def _processes(self, victim: str) -> Iterator[psutil.Process]:
+        if victim in ("JobManager", "coordinators"):
             for manager in self._job_managers():
-                yield from below(manager, 0 if what == "JobManager" else 2)
+                yield from below(manager, 0 if victim == "JobManager" else 2)
             return
         for manager in self._cluster.task_managers():
-            yield from below(manager, ("TaskManager", "zygote", "slot").index(what))
+            yield from below(manager, ("TaskManager", "zygote", "slot").index(victim))
 
     # ---------------------------------------------------------------------------- parallelism
 
-    def _rescale(self, what: str, which: float) -> None:
+    def _rescale(self, victim: str, which: float) -> None:
         """Rescale the job. This is not a fault, but a good moment to inject one."""
         parallelism = self._next_parallelism(which)
         with suppress(FlowyarnError):  # the JobManager is suspended, or the job has ended
@@ -191,7 +191,7 @@ class Faults:
 
     # ---------------------------------------------------------------------------- disks
 
-    def _fill_disk(self, what: str, which: float) -> None:
+    def _fill_disk(self, victim: str, which: float) -> None:
         """Simulate a full disk with a file size limit, which affects only the cluster's
         processes.
         """
@@ -203,11 +203,11 @@ class Faults:
 
     def _limit_files(self, size: int) -> None:
         for manager in [*self._job_managers(), *self._cluster.task_managers()]:
-            for process in (one for level in range(3) for one in below(manager, level)):
+            for process in (process for level in range(3) for process in below(manager, level)):
                 with suppress(psutil.NoSuchProcess):
                     process.rlimit(psutil.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
 
-    def _refuse(self, what: str, which: float) -> None:
+    def _refuse(self, victim: str, which: float) -> None:
         """Temporarily make the job's checkpoint directory read-only or inaccessible."""
         jobs = list(self._checkpoints.iterdir())
         if not jobs:
@@ -221,16 +221,16 @@ class Faults:
         jobs[0].chmod(mode)
         self._record_fault(f"checkpoints chmod {mode:03o} for {self._later(_FULL_S, admit):.1f} s")
 
-    def _record_fault(self, what: str) -> None:
+    def _record_fault(self, description: str) -> None:
         self.count += 1
-        self._say(what + self._moment)
+        self._say(description + self._moment)
 
 
 def below(process: subprocess.Popen[bytes], level: int) -> list[psutil.Process]:
     """Return a manager process (level 0), its zygotes (1) or their children (2)."""
     with suppress(psutil.NoSuchProcess):
-        found = [psutil.Process(process.pid)]
+        generation = [psutil.Process(process.pid)]
         for _ in range(level):
-            found = [child for one in found for child in one.children()]
-        return [one for one in found if one.status() != psutil.STATUS_ZOMBIE]
+            generation = [child for parent in generation for child in parent.children()]
+        return [process for process in generation if process.status() != psutil.STATUS_ZOMBIE]
     return []

@@ -10,13 +10,13 @@ from tests.chaos.records import COUNT_WINDOW, LINES, Record, factor
 
 
 def delayed(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
-    yield from difference(((one.number,) for one in all_records), outputs["delayed"])
+    yield from difference(((record.number,) for record in all_records), outputs["delayed"])
 
 
 def together(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     """Check the count windows. Their contents depend on arrival order, but must not overlap."""
     rows = outputs["together"]
-    windows = Counter(one.key for one in all_records)
+    windows = Counter(record.key for record in all_records)
     yield from difference(
         (key for key, count in windows.items() for _ in range(count // COUNT_WINDOW)),
         (row[0] for row in rows),
@@ -28,19 +28,27 @@ def together(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
             f"{[number for number, count in seen.items() if count > 1][:5]}"
         )
     for key, *numbers in rows:
-        if len(numbers) != COUNT_WINDOW or any(all_records[one].key != key for one in numbers):
+        if len(numbers) != COUNT_WINDOW or any(
+            all_records[number].key != key for number in numbers
+        ):
             yield f"invalid window for key {key}: {numbers}"
 
 
 def multiplied(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     yield from difference(
-        ((one.number, one.value * factor(one.key)) for one in all_records if not one.tardy),
+        (
+            (record.number, record.value * factor(record.key))
+            for record in all_records
+            if not record.tardy
+        ),
         outputs["multiplied"],
     )
 
 
 def asked(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
-    yield from difference(((one.number, -one.value) for one in all_records), outputs["asked"])
+    yield from difference(
+        ((record.number, -record.value) for record in all_records), outputs["asked"]
+    )
 
 
 def lines(all_records: list[Record], outputs: Outputs) -> Iterator[str]:

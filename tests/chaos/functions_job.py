@@ -78,16 +78,16 @@ class Multiplied(KeyedBroadcastProcessFunction):
         ctx.timer_service().register_event_time_timer(value.time)
 
     def on_timer(self, timestamp: int, ctx: Any) -> Iterator[tuple[int, int]]:
-        one = self.waiting.get(timestamp)
+        record = self.waiting.get(timestamp)
         self.waiting.remove(timestamp)
-        yield one.number, one.value * ctx.get_broadcast_state(FACTORS).get(one.key)
+        yield record.number, record.value * ctx.get_broadcast_state(FACTORS).get(record.key)
 
 
 class Together(ProcessWindowFunction):
     """Emits the key and the record numbers of a window."""
 
     def process(self, key: int, context: Any, elements: Any) -> Iterator[tuple[int, ...]]:
-        yield key, *(one.number for one in elements)
+        yield key, *(element.number for element in elements)
 
 
 class Asked(AsyncFunction):
@@ -147,17 +147,17 @@ def main() -> None:
     out, source = arguments()
     env = StreamExecutionEnvironment.get_execution_environment()
     records = env.from_source(source, IN_TIME, "records")
-    keyed = records.key_by(lambda one: one.key)
+    keyed = records.key_by(lambda record: record.key)
     write_rows(keyed.process(Delayed()), f"{out}/delayed")
     write_rows(keyed.count_window(COUNT_WINDOW).process(Together()), f"{out}/together")
 
     factors = env.from_collection([(key, factor(key)) for key in range(KEYS)]).broadcast(FACTORS)
-    in_time = records.filter(lambda one: not one.tardy).key_by(lambda one: one.key)
+    in_time = records.filter(lambda record: not record.tardy).key_by(lambda record: record.key)
     multiplied = in_time.connect(factors).process(Multiplied())
     write_parquet(multiplied, f"{out}/multiplied", "number", "product")
 
-    asked = AsyncDataStream.unordered_wait(records, Asked(), Time.seconds(60), capacity=100)
-    write_rows(asked, f"{out}/asked")
+    looked_up = AsyncDataStream.unordered_wait(records, Asked(), Time.seconds(60), capacity=100)
+    write_rows(looked_up, f"{out}/asked")
     write_rows(lines(env, out), f"{out}/lines")
 
     counted = env.add_source(Counter(source.count // 10), "counter")

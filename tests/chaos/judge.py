@@ -19,8 +19,8 @@ JOBS: Final = {
 def problems(job: str, out: Path, count: int) -> list[str]:
     """Return the problems in a job's output for `count` input records, or an empty list."""
     hidden = [str(path) for path in out.rglob("*") if path.name.startswith((".", "_"))]
-    found = [f"left behind: {path}" for path in hidden]
+    findings = [f"left behind: {path}" for path in hidden]
     all_records = list(records(count))
     for check in JOBS[job]:
-        found += [f"{check.__name__}: {one}" for one in check(all_records, Outputs(out))]
-    return found
+        findings += [f"{check.__name__}: {problem}" for problem in check(all_records, Outputs(out))]
+    return findings

@@ -20,9 +20,9 @@ def copied(all_records: Iterable[Record], rows: Iterable[Copied]) -> Iterator[st
         rows: The output rows, in order within each partition.
     """
     expected: dict[int, list[Copied]] = defaultdict(list)
-    for one in all_records:
-        of_key = expected[one.key]
-        of_key.append((one.key, one.number, len(of_key) + 1))
+    for record in all_records:
+        of_key = expected[record.key]
+        of_key.append((record.key, record.number, len(of_key) + 1))
     actual: dict[int, list[Copied]] = defaultdict(list)
     for row in rows:
         actual[row[0]].append(row)

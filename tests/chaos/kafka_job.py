@@ -80,7 +80,7 @@ def main() -> None:
     options = parser.parse_args()
 
     # The input topic is still growing, so compute its final offsets in advance.
-    counts = Counter(partition_of(one) for one in all_records(options.records))
+    counts = Counter(partition_of(record) for record in all_records(options.records))
     ends = {KafkaTopicPartition(options.input, n): counts[n] for n in range(PARTITIONS)}
     source = KafkaSource.builder().set_bootstrap_servers(options.servers)
     source.set_topics(options.input).set_value_only_deserializer(SimpleStringSchema())

@@ -50,8 +50,8 @@ class KafkaFaults(Faults):
                 Thread(target=_start, args=[broker]).start if killed else partial(_wake, broker)
             )
             away_s = self._later(_AWAY_S, recover)
-            what = "killed and down" if killed else "suspended"
-            self._record_fault(f"broker on port {broker.port} {what} for {away_s:.1f} s")
+            fault = "killed and down" if killed else "suspended"
+            self._record_fault(f"broker on port {broker.port} {fault} for {away_s:.1f} s")
 
 
 def _start(broker: KafkaServer) -> None:
@@ -100,7 +100,7 @@ class KafkaTrial(Trial):
 
     def _problems(self, out: Path) -> list[str]:
         self._cluster.start()  # the last broker that was killed may still be down
-        rows = (map(int, one.value().split()) for one in self._kafka.read(self._output))
+        rows = (map(int, message.value().split()) for message in self._kafka.read(self._output))
         return list(copied(records(self.count), [(key, *others) for key, *others in rows]))
 
     @contextmanager
@@ -116,13 +116,13 @@ class KafkaTrial(Trial):
             settings = {"enable.idempotence": True, "message.timeout.ms": 0, "log_level": 0}
             servers = {"bootstrap.servers": self._kafka.address}
             producer = Producer({**servers, **settings, "error_cb": on_error})
-            for one in records(self.count):
-                if one.number % _CHUNK == 0:
+            for record in records(self.count):
+                if record.number % _CHUNK == 0:
                     producer.poll(0)
                     if ended.wait(_CHUNK / _PER_SECOND):
                         break
-                value = f"{one.key} {one.number}"
-                producer.produce(self._input, value, partition=partition_of(one))
+                value = f"{record.key} {record.number}"
+                producer.produce(self._input, value, partition=partition_of(record))
             while producer.flush(0.1) and not ended.is_set():
                 pass  # brokers are unavailable
 

@@ -14,8 +14,8 @@ from flowyarn.datastream.connectors.delta import DeltaSink
 from flowyarn.datastream.connectors.iceberg import IcebergSink
 
 
-def row(one: Record) -> Row:
-    return Row(key=one.key, number=one.number, part=one.key % 2)
+def row(record: Record) -> Row:
+    return Row(key=record.key, number=record.number, part=record.key % 2)
 
 
 def main() -> None:
@@ -26,8 +26,8 @@ def main() -> None:
     IcebergSink.for_row_data(rows).table_loader(iceberg(directory)).append()
     rows.sink_to(DeltaSink.for_row_data(delta(directory), None, FIELDS).build())
     # Keys are unique, so the stream does not need to be keyed.
-    some = rows.filter(lambda one: one["number"] % MERGED_EVERY == 0)
-    some.sink_to(DeltaSink(merged(directory), FIELDS, keys=["number"]))
+    merged_rows = rows.filter(lambda record: record["number"] % MERGED_EVERY == 0)
+    merged_rows.sink_to(DeltaSink(merged(directory), FIELDS, keys=["number"]))
     env.execute("lake")
 
 

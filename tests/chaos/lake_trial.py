@@ -98,8 +98,8 @@ class OtherWriter:
         if self._chance.random() < 0.05:
             self._done(_expire)
         if self._chance.random() < 0.2 and number in self.numbers["iceberg"]:
-            gone = f"key = {OTHERS} AND number = {number}"
-            if self._done(lambda table: table.delete(gone)):
+            predicate = f"key = {OTHERS} AND number = {number}"
+            if self._done(lambda table: table.delete(predicate)):
                 self.numbers["iceberg"].remove(number)
 
     def _done(self, change: Callable[[Table], object]) -> bool:
@@ -180,22 +180,22 @@ class LakeTrial(Trial):
                 "iceberg": reader.read(table.metadata_location, snapshot.snapshot_id, _COLUMNS),
                 "delta": read_delta(delta(self.directory), _COLUMNS),
             }
-        copies = [(one.key, one.number) for one in records(self.count)]
-        found = []
+        copies = [(record.key, record.number) for record in records(self.count)]
+        problems = []
         for name, rows in contents.items():
             others = [(OTHERS, number) for number in self._other.numbers[name]]
             self._say(f"{name}: {len(rows)} rows, {len(others)} of them from the concurrent writer")
-            found += [f"{name}: {one}" for one in difference([*copies, *others], rows)]
-        some = [(key, number) for key, number in copies if number % MERGED_EVERY == 0]
+            problems += [f"{name}: {problem}" for problem in difference([*copies, *others], rows)]
+        expected_merged = [(key, number) for key, number in copies if number % MERGED_EVERY == 0]
         rows = read_delta(merged(self.directory), _COLUMNS)
-        found += [f"merged: {one}" for one in difference(some, rows)]
+        problems += [f"merged: {problem}" for problem in difference(expected_merged, rows)]
         self._say(
             f"{table.last_sequence_number} snapshots created, {len(table.snapshots())} retained"
         )
-        scans = [table.scan(snapshot_id=one.snapshot_id) for one in table.snapshots()]
-        paths = {one.file.file_path for scan in scans for one in scan.plan_files()}
-        found += [f"removed too early: {one}" for one in paths if not fs.exists(one)]
-        known = {one.removeprefix("file://") for one in known_paths(table)}
+        scans = [table.scan(snapshot_id=snapshot.snapshot_id) for snapshot in table.snapshots()]
+        paths = {file.file.file_path for scan in scans for file in scan.plan_files()}
+        problems += [f"removed too early: {path}" for path in paths if not fs.exists(path)]
+        referenced = {path.removeprefix("file://") for path in known_paths(table)}
         files = Path(table.location().removeprefix("file://"), "data").rglob("*.parquet")
-        ours = {str(one) for one in files if _OURS.fullmatch(one.name)}
-        return found + [f"left behind: {one}" for one in sorted(ours - known)]
+        ours = {str(file) for file in files if _OURS.fullmatch(file.name)}
+        return problems + [f"left behind: {path}" for path in sorted(ours - referenced)]

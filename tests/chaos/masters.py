@@ -81,7 +81,7 @@ class ElectedCluster(StandaloneCluster):
         self.job_managers.append(self.job_manager)
 
     def task_managers(self) -> list[Any]:
-        return [one for one in super().task_managers() if one not in self.job_managers]
+        return [manager for manager in super().task_managers() if manager not in self.job_managers]
 
 
 class MasterFaults(Faults):
@@ -109,27 +109,27 @@ class MasterFaults(Faults):
         if self._chance.random() < 0.6:
             super()._break_something()
             return
-        what = self._chance.choice(("JobManager", *self._servers))
+        victim = self._chance.choice(("JobManager", *self._servers))
         killed, which = self._chance.random() < 0.6, self._chance.random()
-        if what == "JobManager":
-            (self._kill if killed else self._send_to_sleep)(what, which)
-        elif what not in self._away:
-            self._break_server(what, killed)
+        if victim == "JobManager":
+            (self._kill if killed else self._send_to_sleep)(victim, which)
+        elif victim not in self._away:
+            self._break_server(victim, killed)
 
-    def _break_server(self, what: str, killed: bool) -> None:
-        self._away.add(what)
-        self._servers[what].signal(signal.SIGKILL if killed else signal.SIGSTOP)
-        away_s = self._later(_AWAY_S, partial(self._restore_server, what, killed))
+    def _break_server(self, victim: str, killed: bool) -> None:
+        self._away.add(victim)
+        self._servers[victim].signal(signal.SIGKILL if killed else signal.SIGSTOP)
+        away_s = self._later(_AWAY_S, partial(self._restore_server, victim, killed))
         self._record_fault(
-            f"{what} {'killed and down' if killed else 'suspended'} for {away_s:.1f} s"
+            f"{victim} {'killed and down' if killed else 'suspended'} for {away_s:.1f} s"
         )
 
-    def _restore_server(self, what: str, killed: bool) -> None:
+    def _restore_server(self, victim: str, killed: bool) -> None:
         if killed:
-            self._servers[what].start()
+            self._servers[victim].start()
         else:
-            self._servers[what].signal(signal.SIGCONT)
-        self._away.remove(what)
+            self._servers[victim].signal(signal.SIGCONT)
+        self._away.remove(victim)
 
     def _start_job_manager(self) -> None:
         if self._away:  # the JobManager would exit immediately
@@ -195,4 +195,4 @@ class MasterTrial(Trial):
                 left = files_of(self._remote).names(f"{self._remote}/{self._checkpoints.name}")
         if not left:
             files_of(self._remote).remove(self._remote)
-        return [f"left behind on HDFS: {one}" for one in left]
+        return [f"left behind on HDFS: {path}" for path in left]

@@ -42,7 +42,7 @@ class Reboots(Faults):
     def _reboot(self) -> None:
         self._run_due_repairs(float("inf"))  # a suspended process cannot handle SIGTERM
         managers = [*self._cluster.task_managers(), self._cluster.job_manager]
-        family = [one for manager in managers for one in _family(manager)]
+        family = [process for manager in managers for process in _family(manager)]
         self._chance.shuffle(family)
         for process in family:
             with suppress(psutil.NoSuchProcess):
@@ -73,7 +73,7 @@ class Reboots(Faults):
 
 def _family(manager: subprocess.Popen[bytes]) -> list[psutil.Process]:
     """Return a manager process and its descendants."""
-    return [one for level in range(3) for one in below(manager, level)]
+    return [process for level in range(3) for process in below(manager, level)]
 
 
 class RebootTrial(Trial):
@@ -93,7 +93,7 @@ class RebootTrial(Trial):
         return Reboots(cluster, self._checkpoints, self._chance, self._say, spare)
 
     def _problems(self, out: Path) -> list[str]:
-        keys, counts = [one.key for one in records(self.count)], Counter[int]()
+        keys, counts = [record.key for record in records(self.count)], Counter[int]()
         numbers, steps = [], []
         for key, number, count in Outputs(out)["counted"]:
             numbers.append(number)
@@ -104,7 +104,10 @@ class RebootTrial(Trial):
         with closing(sqlite3.connect(self.directory / TOTALS)) as database:
             totals = database.execute("SELECT k, n FROM totals").fetchall()
         return [
-            *(f"numbers: {one}" for one in difference(range(self.count), numbers)),
-            *(f"counts: {one}" for one in difference(every_step, steps)),
-            *(f"totals in the database: {one}" for one in difference(counts.items(), totals)),
+            *(f"numbers: {problem}" for problem in difference(range(self.count), numbers)),
+            *(f"counts: {problem}" for problem in difference(every_step, steps)),
+            *(
+                f"totals in the database: {problem}"
+                for problem in difference(counts.items(), totals)
+            ),
         ]

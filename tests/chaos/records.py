@@ -72,6 +72,6 @@ def records(count: int) -> Iterator[Record]:
     return map(record, range(count))
 
 
-def partition_of(one: Record) -> int:
+def partition_of(value: Record) -> int:
     """Return the record's topic partition, which depends only on its key."""
-    return one.key % PARTITIONS
+    return value.key % PARTITIONS

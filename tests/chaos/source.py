@@ -67,7 +67,7 @@ class _Discovery(SplitEnumerator[Numbers]):
     def __init__(self, context: SplitEnumeratorContext, count: int, restored: Any) -> None:
         self._context = context
         self._count = count
-        self._next, self._found = restored or (0, deque())
+        self._next, self._unassigned = restored or (0, deque())
         self._asking: deque[int] = deque()
 
     def start(self) -> None:
@@ -78,7 +78,7 @@ class _Discovery(SplitEnumerator[Numbers]):
     def _discover(self) -> None:
         if self._next < self._count:
             end = min(self._next + SPLIT_RECORDS, self._count)
-            self._found.append(Numbers(f"{self._next}", first=self._next, end=end))
+            self._unassigned.append(Numbers(f"{self._next}", first=self._next, end=end))
             self._next = end
         self._answer()
 
@@ -87,14 +87,14 @@ class _Discovery(SplitEnumerator[Numbers]):
         self._answer()
 
     def _answer(self) -> None:
-        while self._asking and self._found:
-            self._context.assign_split(self._found.popleft(), self._asking.popleft())
+        while self._asking and self._unassigned:
+            self._context.assign_split(self._unassigned.popleft(), self._asking.popleft())
         if self._next >= self._count:
             while self._asking:
                 self._context.signal_no_more_splits(self._asking.popleft())
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
-        return self._next, deque(self._found)
+        return self._next, deque(self._unassigned)
 
 
 class _Reader(SourceReaderBase[Numbers]):

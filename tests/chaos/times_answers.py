@@ -12,7 +12,7 @@ from tests.chaos.records import GAP_MS, NEAR_MS, WINDOW_MS, Record
 def sums(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     """Check that each record extends its key's running sum, in any arrival order."""
     rows = sorted(outputs["sums"])
-    yield from difference((one.number for one in all_records), (row[3] for row in rows))
+    yield from difference((record.number for record in all_records), (row[3] for row in rows))
     before: dict[int, tuple[int, int]] = defaultdict(lambda: (0, 0))
     for key, count, total, number in rows:
         expected = before[key][0] + 1, before[key][1] + all_records[number].value
@@ -30,9 +30,9 @@ def windows(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     yield from _only_tardy(all_records, (row[3] for row in late))
     dropped = {row[3] for row in late}
     totals: Counter[tuple[int, int]] = Counter()
-    for one in all_records:
-        if one.number not in dropped:
-            totals[one.key, one.time // WINDOW_MS] += one.value
+    for record in all_records:
+        if record.number not in dropped:
+            totals[record.key, record.time // WINDOW_MS] += record.value
     yield from difference(
         ((*window, total) for window, total in totals.items()),
         (row[:3] for row in outputs["windows"]),
@@ -43,30 +43,30 @@ def sessions(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     late = {row[0] for row in outputs["sessions-late"]}
     yield from _only_tardy(all_records, (row[0] for row in outputs["sessions-late"]))
     visitors: dict[int, list[Record]] = defaultdict(list)
-    for one in all_records:
-        if one.number not in late:
-            visitors[one.visitor].append(one)
+    for record in all_records:
+        if record.number not in late:
+            visitors[record.visitor].append(record)
     expected = []
-    for visitor, ones in visitors.items():
-        for visit in _visits(sorted(ones, key=lambda one: one.time)):
+    for visitor, clicks in visitors.items():
+        for visit in _visits(sorted(clicks, key=lambda record: record.time)):
             times = visit[0].time, visit[-1].time + GAP_MS
-            expected.append((visitor, *times, len(visit), sum(one.value for one in visit)))
+            expected.append((visitor, *times, len(visit), sum(record.value for record in visit)))
     yield from difference(expected, outputs["sessions"])
 
 
-def _visits(ones: list[Record]) -> Iterator[list[Record]]:
+def _visits(records: list[Record]) -> Iterator[list[Record]]:
     visit: list[Record] = []
-    for one in ones:
-        if visit and one.time > visit[-1].time + GAP_MS:
+    for record in records:
+        if visit and record.time > visit[-1].time + GAP_MS:
             yield visit
             visit = []
-        visit.append(one)
+        visit.append(record)
     yield visit
 
 
 def _only_tardy(all_records: list[Record], late: Iterable[int]) -> Iterator[str]:
     """Check that only `tardy` records are late. Faults must not make any others late."""
-    wrong = Counter(late) - Counter(one.number for one in all_records if one.tardy)
+    wrong = Counter(late) - Counter(record.number for record in all_records if record.tardy)
     if wrong:
         yield (
             f"{wrong.total()} late records are unexpected or duplicated, for example "
@@ -76,10 +76,10 @@ def _only_tardy(all_records: list[Record], late: Iterable[int]) -> Iterator[str]
 
 def pairs(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     expected = []
-    for ones in _by_key(all_records):
-        odd = [one for one in ones if one.number % 2 == 1]
+    for of_key in _by_key(all_records):
+        odd = [record for record in of_key if record.number % 2 == 1]
         begin = 0
-        for left in (one for one in ones if one.number % 2 == 0):
+        for left in (record for record in of_key if record.number % 2 == 0):
             while begin < len(odd) and odd[begin].time < left.time - NEAR_MS:
                 begin += 1
             for right in odd[begin:]:
@@ -92,8 +92,8 @@ def pairs(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
 def matches(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     expected = [
         (first.number, then.number)
-        for ones in _by_key(all_records)
-        for first, then in zip(ones, ones[1:], strict=False)
+        for of_key in _by_key(all_records)
+        for first, then in zip(of_key, of_key[1:], strict=False)
         if first.value % 3 == 0 and then.value % 3 != 0
     ]
     yield from difference(expected, outputs["matches"])
@@ -102,8 +102,10 @@ def matches(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
 def _by_key(all_records: list[Record]) -> Iterable[list[Record]]:
     """Group the records that are not `tardy` by key, sorted by event time."""
     keys: dict[int, list[Record]] = defaultdict(list)
-    for one in sorted((one for one in all_records if not one.tardy), key=lambda one: one.time):
-        keys[one.key].append(one)
+    for record in sorted(
+        (record for record in all_records if not record.tardy), key=lambda record: record.time
+    ):
+        keys[record.key].append(record)
     return keys.values()
 
 

@@ -45,8 +45,8 @@ class Session(ProcessWindowFunction):
 def running_sums(records: DataStream, out: str) -> None:
     """For each record, write its key, the key's running count and sum, and its number."""
     sums = (
-        records.map(lambda one: (one.key, 1, one.value, one.number))
-        .key_by(lambda one: one[0])
+        records.map(lambda record: (record.key, 1, record.value, record.number))
+        .key_by(lambda record: record[0])
         .reduce(lambda a, b: (a[0], a[1] + b[1], a[2] + b[2], b[3]))
     )
     write_rows(sums, f"{out}/sums")
@@ -56,7 +56,7 @@ def windows(records: DataStream, out: str) -> None:
     """Write the sum per key and tumbling window."""
     sums = (
         records.map(lambda r: (r.key, r.time // WINDOW_MS, r.value, r.number), output_type=SLOT)
-        .key_by(lambda one: one[0])
+        .key_by(lambda record: record[0])
         .window(TumblingEventTimeWindows.of(Time.milliseconds(WINDOW_MS)))
         .side_output_late_data(TOO_LATE_FOR_WINDOW)
         .sum(2)
@@ -67,26 +67,26 @@ def windows(records: DataStream, out: str) -> None:
 
 def sessions(records: DataStream, out: str) -> None:
     """Write the session windows of each visitor."""
-    found = (
-        records.key_by(lambda one: one.visitor)
+    session_rows = (
+        records.key_by(lambda record: record.visitor)
         .window(EventTimeSessionWindows.with_gap(Time.milliseconds(GAP_MS)))
         .side_output_late_data(TOO_LATE_FOR_SESSION)
         .aggregate(CountAndSum(), Session())
     )
-    write_rows(found, f"{out}/sessions")
-    late = found.get_side_output(TOO_LATE_FOR_SESSION)
-    late.map(lambda one: str(one.number), output_type=Types.STRING()).write_as_text(
+    write_rows(session_rows, f"{out}/sessions")
+    late = session_rows.get_side_output(TOO_LATE_FOR_SESSION)
+    late.map(lambda record: str(record.number), output_type=Types.STRING()).write_as_text(
         f"{out}/sessions-late"
     )
 
 
 def pairs(records: DataStream, others: DataStream, out: str) -> None:
     """Interval-join even-numbered `records` with odd-numbered `others`."""
-    even = records.filter(lambda one: not one.tardy and one.number % 2 == 0)
-    odd = others.filter(lambda one: not one.tardy and one.number % 2 == 1)
+    even = records.filter(lambda record: not record.tardy and record.number % 2 == 0)
+    odd = others.filter(lambda record: not record.tardy and record.number % 2 == 1)
     joined = (
-        even.key_by(lambda one: one.key)
-        .interval_join(odd.key_by(lambda one: one.key))
+        even.key_by(lambda record: record.key)
+        .interval_join(odd.key_by(lambda record: record.key))
         .between(Time.milliseconds(-NEAR_MS), Time.milliseconds(NEAR_MS))
         .process(lambda left, right: (left.number, right.number))
     )
@@ -97,15 +97,15 @@ def matches(records: DataStream, out: str) -> None:
     """Match consecutive records of a key where only the first value is divisible by 3."""
     pattern = (
         Pattern.begin("first")
-        .where(lambda one: one.value % 3 == 0)
+        .where(lambda record: record.value % 3 == 0)
         .next("then")
-        .where(lambda one: one.value % 3 != 0)
+        .where(lambda record: record.value % 3 != 0)
     )
-    keyed = records.filter(lambda one: not one.tardy).key_by(lambda one: one.key)
-    found = CEP.pattern(keyed, pattern).select(
+    keyed = records.filter(lambda record: not record.tardy).key_by(lambda record: record.key)
+    match_rows = CEP.pattern(keyed, pattern).select(
         lambda match: (match["first"][0].number, match["then"][0].number)
     )
-    write_rows(found, f"{out}/matches")
+    write_rows(match_rows, f"{out}/matches")
 
 
 def main() -> None:

@@ -39,7 +39,7 @@ def main() -> None:
     out, source = arguments()
     env = StreamExecutionEnvironment.get_execution_environment()
     records = env.from_source(source, IN_TIME, "records")
-    counted = records.key_by(lambda one: one.key).process(Counted())
+    counted = records.key_by(lambda record: record.key).process(Counted())
     write_rows(counted, f"{out}/counted")
     kind = Types.ROW([Types.LONG(), Types.LONG()])
     url = f"jdbc:sqlite:{Path(out).parent / TOTALS}"

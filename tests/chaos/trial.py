@@ -102,7 +102,7 @@ class Trial:
         wrong += _processes_left(str(cluster.directory))
         if wrong:
             self._say(f"FAILED, seed {self.seed}; logs and output are in {self.directory}")
-            print(*(f"    {one}" for one in wrong), sep="\n", flush=True)
+            print(*(f"    {problem}" for problem in wrong), sep="\n", flush=True)
         else:
             self._say("passed")
             if not self._keep:
@@ -161,8 +161,8 @@ class Trial:
         with suppress(FlowyarnError):
             rest = connect(cluster.client_options)
             for job in rest.get("/jobs")["jobs"]:
-                found = rest.get(f"/jobs/{job['id']}/checkpoints")
-                (self.directory / "checkpoints.json").write_text(json.dumps(found, indent=1))
+                checkpoints = rest.get(f"/jobs/{job['id']}/checkpoints")
+                (self.directory / "checkpoints.json").write_text(json.dumps(checkpoints, indent=1))
 
     def _left(self) -> list[str]:
         """Wait for checkpoint cleanup and report any leftovers."""
@@ -173,8 +173,8 @@ class Trial:
             time.sleep(0.05)
         return []
 
-    def _say(self, what: str) -> None:
-        print(f"{time.monotonic() - self._began:7.2f} s  {what}", flush=True)
+    def _say(self, message: str) -> None:
+        print(f"{time.monotonic() - self._began:7.2f} s  {message}", flush=True)
 
 
 def _processes_left(directory: str) -> list[str]:

@@ -86,8 +86,8 @@ def _leaving_nothing(request: pytest.FixtureRequest) -> Iterator[None]:
     """
     items = [request.node] if isinstance(request.node, pytest.Item) else []
     used = items or request.session.items
-    mine = [item for item in used if item.path == request.path and _uses_hadoop(item)]
-    if not mine:
+    module_items = [item for item in used if item.path == request.path and _uses_hadoop(item)]
+    if not module_items:
         yield
         return
     hadoop: Hadoop = request.getfixturevalue("hadoop")
@@ -95,7 +95,7 @@ def _leaving_nothing(request: pytest.FixtureRequest) -> Iterator[None]:
     yield
     left = hadoop.clean(app["id"] for app in hadoop.ours() if app["id"] not in before)
     # A failed test may not have reached its cleanup code.
-    if not any(item.stash.get(_failed, False) for item in mine):
+    if not any(item.stash.get(_failed, False) for item in module_items):
         assert not left, left
 
 

@@ -24,8 +24,8 @@ def test_flow_apply_makes_the_jobs_of_a_session_match_jobs_yaml(user: User) -> N
     # This is the first test in the directory, so it has to pack the environment.
     started = user.yarn_session("-d", "-jm", 768, "-tm", 1024, "-s", 4, timeout=500)
     assert started.returncode == 0, started.stderr
-    found = re.search(r"application_\d+_\d+", started.stdout)
-    assert found, started.stdout
+    match = re.search(r"application_\d+_\d+", started.stdout)
+    assert match, started.stdout
 
     def apply(*options: str, code: int = 0) -> tuple[dict[str, str], str]:
         """Run `flow apply` and return the planned action per job and the full output."""
@@ -40,14 +40,14 @@ def test_flow_apply_makes_the_jobs_of_a_session_match_jobs_yaml(user: User) -> N
     pages.write_text(good.replace('"/hats"', '"/socks"'))
     assert apply()[0] == {"visits": "upgrade", "orders": "upgrade", "revenue": "keep"}
     pages.write_text(good.replace("visit * 7", "visit // 0"))
-    plan, told = apply(code=1)
+    plan, output = apply(code=1)
     assert plan == {"visits": "upgrade", "orders": "upgrade", "revenue": "keep"}
-    assert told.count("ZeroDivisionError") == told.count("the old version is running") == 2
+    assert output.count("ZeroDivisionError") == output.count("the old version is running") == 2
     pages.write_text(good)
     assert apply()[0] == {"visits": "upgrade", "orders": "upgrade", "revenue": "keep"}
     manifest.write_text("name: shop\njobs: {}\n")
-    plan, told = apply("--prune")
-    assert set(plan.values()) == {"stop"} and told.count("stopped job") == 3
-    stopped = user.yarn_session("-id", found[0], stdin="stop\n")
+    plan, output = apply("--prune")
+    assert set(plan.values()) == {"stop"} and output.count("stopped job") == 3
+    stopped = user.yarn_session("-id", match[0], stdin="stop\n")
     assert stopped.returncode == 0, stopped.stderr
-    assert user.hadoop.wait_for_state(found[0])["finalStatus"] == "SUCCEEDED"
+    assert user.hadoop.wait_for_state(match[0])["finalStatus"] == "SUCCEEDED"

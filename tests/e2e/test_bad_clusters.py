@@ -66,7 +66,13 @@ def refused(
     assert len(errors) == 1, ran.stderr
     # A per-job client receives its result shortly before the cluster shuts down.
     wait_until(
-        lambda: not [one for one in user.applications() if one["state"] == "RUNNING"],
+        lambda: (
+            not [
+                application
+                for application in user.applications()
+                if application["state"] == "RUNNING"
+            ]
+        ),
         "the application ends",
     )
     wait_until(lambda: files_of(user) == before, f"{files_of(user) - before} are removed")
@@ -80,18 +86,18 @@ def files_of(user: User) -> set[str]:
     """
     on_hdfs = user.hadoop.filesystem.find(f"/user/{user.name}")
     local = (str(file) for file in user.directory.rglob("*") if file.is_file())
-    kept = ("/.flowyarn/envs/", "/.flowyarn/results/", "/.skein/skein.", "/work/")
-    return {file for file in (*on_hdfs, *local) if not any(part in file for part in kept)}
+    retained = ("/.flowyarn/envs/", "/.flowyarn/results/", "/.skein/skein.", "/work/")
+    return {file for file in (*on_hdfs, *local) if not any(part in file for part in retained)}
 
 
 def test_unset_hadoop_conf_dir_is_reported(user: User, command: tuple[object, ...]) -> None:
-    said = refused(user, command, HADOOP_CONF_DIR=None)
-    assert "HADOOP_CONF_DIR is not set" in said.splitlines()[0]
+    stderr = refused(user, command, HADOOP_CONF_DIR=None)
+    assert "HADOOP_CONF_DIR is not set" in stderr.splitlines()[0]
 
 
 def test_nonexistent_hadoop_conf_dir_is_reported(user: User, command: tuple[object, ...]) -> None:
-    said = refused(user, command, HADOOP_CONF_DIR="/none/of/these")
-    assert "/none/of/these" in said.splitlines()[0]
+    stderr = refused(user, command, HADOOP_CONF_DIR="/none/of/these")
+    assert "/none/of/these" in stderr.splitlines()[0]
 
 
 def test_unknown_queue_error_lists_available_queues(user: User) -> None:
@@ -99,8 +105,8 @@ def test_unknown_queue_error_lists_available_queues(user: User) -> None:
         ("yarn-session", "-d", "-qu", "nope"),
         ("flow", "run", "-m", "yarn-cluster", "-yqu", "nope", "count.py"),
     ):
-        said = refused(user, command)
-        assert said.splitlines()[:2] == [
+        stderr = refused(user, command)
+        assert stderr.splitlines()[:2] == [
             "error: YARN queue nope does not exist",
             "available queues: default, small",
         ]
@@ -120,9 +126,9 @@ def test_unreachable_hdfs_is_reported(
     unreachable = f"hdfs://127.0.0.1:{free_port()}"
     site = elsewhere / "core-site.xml"
     site.write_text(site.read_text().replace(there, unreachable))
-    said = refused(user, command, HADOOP_CONF_DIR=str(elsewhere))
-    assert f"HDFS cannot be reached for {unreachable}" in said.splitlines()[0]
-    assert "Connection refused" in said
+    stderr = refused(user, command, HADOOP_CONF_DIR=str(elsewhere))
+    assert f"HDFS cannot be reached for {unreachable}" in stderr.splitlines()[0]
+    assert "Connection refused" in stderr
 
 
 def test_unreachable_resource_manager_is_reported(
@@ -132,9 +138,9 @@ def test_unreachable_resource_manager_is_reported(
     unreachable = f"127.0.0.1:{free_port()}"
     site = elsewhere / "yarn-site.xml"
     site.write_text(site.read_text().replace(there, unreachable))
-    said = refused(user, command, HADOOP_CONF_DIR=str(elsewhere))
-    assert unreachable in said
-    assert "ResourceManager" in said.splitlines()[0]
+    stderr = refused(user, command, HADOOP_CONF_DIR=str(elsewhere))
+    assert unreachable in stderr
+    assert "ResourceManager" in stderr.splitlines()[0]
 
 
 def dfsadmin(user: User, *arguments: object) -> None:
@@ -151,8 +157,8 @@ def test_client_waits_for_hdfs_to_leave_safe_mode(user: User) -> None:
     try:
         started = user.start(*COMMANDS["flow run"])
         assert started.stderr is not None
-        said = next(line for line in started.stderr if "safe mode" in line)
-        assert said == "HDFS is in safe mode; waiting until it accepts writes\n"
+        notice = next(line for line in started.stderr if "safe mode" in line)
+        assert notice == "HDFS is in safe mode; waiting until it accepts writes\n"
     finally:
         dfsadmin(user, "-safemode", "leave")
     out, errors = started.communicate(timeout=150)
@@ -160,9 +166,9 @@ def test_client_waits_for_hdfs_to_leave_safe_mode(user: User) -> None:
 
 
 def test_missing_hdfs_home_directory_is_reported(user: User, command: tuple[object, ...]) -> None:
-    said = refused(user, command, HADOOP_USER_NAME="newcomer")
-    assert said.startswith("error: HDFS denies access to hdfs://")
-    assert "\nHint: this user has no home directory on HDFS" in said
+    stderr = refused(user, command, HADOOP_USER_NAME="newcomer")
+    assert stderr.startswith("error: HDFS denies access to hdfs://")
+    assert "\nHint: this user has no home directory on HDFS" in stderr
 
 
 @pytest.mark.extended(after=1)
@@ -170,9 +176,9 @@ def test_exceeded_hdfs_name_quota_is_reported(hadoop: Hadoop, command: tuple[obj
     frugal = hadoop.user("frugal")
     write_program(frugal)
     dfsadmin(frugal, "-setQuota", 1, "/user/frugal")  # the directory itself uses up the quota
-    said = refused(frugal, command)
-    assert said.startswith("error: HDFS quota exceeded for hdfs://")
-    assert "directory /user/frugal is exceeded: quota=1" in said
+    stderr = refused(frugal, command)
+    assert stderr.startswith("error: HDFS quota exceeded for hdfs://")
+    assert "directory /user/frugal is exceeded: quota=1" in stderr
 
 
 def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> None:
@@ -187,23 +193,23 @@ def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> Non
 def test_job_manager_requesting_more_memory_than_yarn_queue_has_is_rejected(user: User) -> None:
     """The small queue can never provide 2048 MiB, so waiting would not help."""
     session = ("yarn-session", "-d", "-jm", 2048, "-tm", 512, "-qu", "small")
-    said = refused(user, (*session, "-D", "yarn.deployment.timeout=10s"), timeout=200)
-    assert "requested 2048 MiB" in said
-    assert "queue small" in said
+    stderr = refused(user, (*session, "-D", "yarn.deployment.timeout=10s"), timeout=200)
+    assert "requested 2048 MiB" in stderr
+    assert "queue small" in stderr
 
 
 @pytest.mark.extended
 def test_job_exceeding_yarn_queue_capacity_fails_after_slot_request_timeout(user: User) -> None:
     """The error reports the requested and the free memory."""
     command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 768, "-ytm", 512)
-    said = refused(
+    stderr = refused(
         user,
         (*command, "-p", 3, "-D", "slot.request.timeout=8s", "count.py"),
         timeout=200,
     )
-    first = said.splitlines()[0]
-    assert "3 slots" in said
-    assert re.search(r"queue small is full: requested 512 MiB, \d+ free", said), said
+    first = stderr.splitlines()[0]
+    assert "3 slots" in stderr
+    assert re.search(r"queue small is full: requested 512 MiB, \d+ free", stderr), stderr
     assert "slot" in first
     (app,) = user.applications()[:1]
     assert user.hadoop.wait_for_state(app["id"])["finalStatus"] == "FAILED"
@@ -213,9 +219,9 @@ def session_of(user: User, name: str) -> str:
     """Start a detached session and return its application ID."""
     ran = user.yarn_session("-d", "-nm", name, *SMALL, timeout=200)
     assert ran.returncode == 0, ran.stderr
-    found = re.search(r"application_\d+_\d+", ran.stdout)
-    assert found
-    return found[0]
+    match = re.search(r"application_\d+_\d+", ran.stdout)
+    assert match
+    return match[0]
 
 
 def run_count(user: User, *options: object) -> subprocess.CompletedProcess[str]:
@@ -235,20 +241,20 @@ def test_sessions_of_different_users_are_isolated(hadoop: Hadoop, user: User) ->
     bob = hadoop.user("bob")
     shutil.copy(user.work / "count.py", bob.work)
     first, second = session_of(user, "first"), session_of(user, "second")
-    theirs = session_of(bob, "theirs")
+    bobs_session = session_of(bob, "theirs")
     assert first != second
     assert second in run_count(user).stderr
-    assert theirs in run_count(bob).stderr
+    assert bobs_session in run_count(bob).stderr
     assert hadoop.application(second)["user"] == "alice"
-    assert hadoop.application(theirs)["user"] == "bob"
+    assert hadoop.application(bobs_session)["user"] == "bob"
     for command in (
-        ("flow", "list", "-yid", theirs),
-        ("flow", "run", "-m", "yarn-cluster", "-yid", theirs, "count.py"),
+        ("flow", "list", "-yid", bobs_session),
+        ("flow", "run", "-m", "yarn-cluster", "-yid", bobs_session, "count.py"),
     ):
         name, *arguments = command
         ran = user.run(name, *arguments)
         assert ran.returncode == 1, ran.stdout
-        assert theirs in ran.stderr
+        assert bobs_session in ran.stderr
         assert "Traceback" not in ran.stderr
     run_count(user, "-m", "yarn-cluster", "-yid", first)
     for session in (first, second):
@@ -259,5 +265,5 @@ def test_sessions_of_different_users_are_isolated(hadoop: Hadoop, user: User) ->
     # Stopping one session does not affect the others.
     run_count(user, "-m", "yarn-cluster", "-yid", first)
     stop(user, first)
-    assert theirs in run_count(bob).stderr
-    stop(bob, theirs)
+    assert bobs_session in run_count(bob).stderr
+    stop(bob, bobs_session)

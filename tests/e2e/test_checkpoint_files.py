@@ -31,11 +31,11 @@ def place(
 ) -> Iterator[Place]:
     monkeypatch.setenv("HADOOP_CONF_DIR", str(hadoop.conf_dir))
     directory = f"{hadoop.default_fs}/tmp/{request.node.name}"
-    made = Place(files_of(directory), directory)
-    made.files.remove(directory)
-    made.files.make_directories(directory)
-    yield made
-    made.files.remove(directory)
+    place = Place(files_of(directory), directory)
+    place.files.remove(directory)
+    place.files.make_directories(directory)
+    yield place
+    place.files.remove(directory)
 
 
 # A leader that publishes checkpoints continuously and always has a state file open.
@@ -71,7 +71,9 @@ def test_new_leader_takes_over_checkpoints_of_killed_leader(place: Place) -> Non
     assert published == ["1", "2", "3"]
     successor = place.store(epoch=2)
     successor.take_over()
-    newest = max(one.checkpoint_id for one in successor.stored() if one.complete)
+    newest = max(
+        checkpoint.checkpoint_id for checkpoint in successor.stored() if checkpoint.complete
+    )
     assert successor.read(newest) == b"metadata %d" % newest
     # The writer is dead, but HDFS still considers the state file open. It cannot be written, but it
     # can be deleted.
@@ -79,7 +81,7 @@ def test_new_leader_takes_over_checkpoints_of_killed_leader(place: Place) -> Non
         place.files.open_new(join(successor.path(newest), "a.state"))
     place.take(successor, 9)
     successor.sweep(9)
-    assert [one.checkpoint_id for one in successor.stored()] == [9]
+    assert [checkpoint.checkpoint_id for checkpoint in successor.stored()] == [9]
     successor.remove_job()
     assert place.files.names(place.directory) == []
 

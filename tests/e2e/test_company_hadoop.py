@@ -16,8 +16,8 @@ pytestmark = pytest.mark.extended
 
 @pytest.fixture(scope="module")
 def company() -> Iterator[Company]:
-    with running_company("--kerberos", "--ha", "--https") as made:
-        yield made
+    with running_company("--kerberos", "--ha", "--https") as company:
+        yield company
 
 
 def test_missing_kerberos_ticket_error_suggests_kinit(company: Company) -> None:
@@ -70,8 +70,8 @@ def test_session_survives_name_node_and_resource_manager_failover(
 
 
 def test_per_job_cluster_survives_name_node_and_resource_manager_failover(company: Company) -> None:
-    said = count_while_masters_die(company, "-m", "yarn-cluster", *JOB_SIZES)
-    ended = succeeded(company.alice.flow("logs", "-yid", application_of(said)))
+    output = count_while_masters_die(company, "-m", "yarn-cluster", *JOB_SIZES)
+    ended = succeeded(company.alice.flow("logs", "-yid", application_of(output)))
     assert "Ending the application status=SUCCEEDED" in ended
 
 
@@ -98,8 +98,8 @@ def count_while_masters_die(company: Company, *options: str) -> str:
         wait_until(lambda: "part-" in alice.run(*writes).stdout, "the job writes", 400)
         company.fail_over(*serving)
         assert running.poll() is None, "the job ended too early"
-        said, errors = running.communicate(timeout=600)
+        output, errors = running.communicate(timeout=600)
     company.restore()
     assert running.returncode == 0, errors
     assert company.written(out) == list(range(1, 2001))
-    return said
+    return output

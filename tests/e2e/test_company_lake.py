@@ -50,23 +50,23 @@ print(table.last_sequence_number, len(table.snapshots()), *ids)
 @pytest.fixture
 def company(web_pages: str) -> Iterator[Company]:
     """Start a cluster with a Hive Metastore, and point Alice at its `hive-site.xml`."""
-    with running_company(f"--kerberos={web_pages}") as made, service_directory() as directory:
+    with running_company(f"--kerberos={web_pages}") as company, service_directory() as directory:
         # The Metastore's account cannot access the cluster's directories.
-        given = directory / "given"
-        given.mkdir(mode=0o755)
+        client_conf = directory / "given"
+        client_conf.mkdir(mode=0o755)
         names = (
             *("kerberos/krb5.conf", "kerberos/hive.keytab"),
             *("conf/core-site.xml", "conf/hdfs-site.xml"),
         )
         for name in names:
-            shutil.copyfile(made.home / name, given / name.partition("/")[2])
+            shutil.copyfile(company.home / name, client_conf / name.partition("/")[2])
         metastore = MetastoreServer("hive-metastore", directory)
-        metastore.start(f"--kerberos={given}")
+        metastore.start(f"--kerberos={client_conf}")
         try:
-            made.alice.environ["HIVE_CONF_DIR"] = metastore.conf_dir
-            (made.alice.work / "filling.py").write_text(FILLING)
-            (made.alice.work / "reading.py").write_text(READING)
-            yield made
+            company.alice.environ["HIVE_CONF_DIR"] = metastore.conf_dir
+            (company.alice.work / "filling.py").write_text(FILLING)
+            (company.alice.work / "reading.py").write_text(READING)
+            yield company
         finally:
             metastore.stop()
 
@@ -98,9 +98,9 @@ def test_per_job_cluster_writes_iceberg_table_with_kerberos(
         finally:
             running.kill()
     assert running.returncode == 0, errors
-    made, left, *ids = map(int, succeeded(alice.run("python", "reading.py", database)).split())
+    written, left, *ids = map(int, succeeded(alice.run("python", "reading.py", database)).split())
     assert sorted(ids) == list(range(1, COUNT + 1))
-    assert left < made, "old snapshots should have expired"
+    assert left < written, "old snapshots should have expired"
     logs = succeeded(alice.flow("logs", "-yid", application_id))
     assert "job is RESTARTING" in logs
     assert f"Refreshed the Hive Metastore token ({'new' if has_keytab else 'renewed'})" in logs

@@ -55,8 +55,8 @@ def history_server(user: User, directory: str) -> Iterator[int]:
         yield port
     finally:
         server.terminate()
-        _, told = server.communicate(timeout=DEADLINE_S)
-        assert server.returncode == 0, told
+        _, stderr = server.communicate(timeout=DEADLINE_S)
+        assert server.returncode == 0, stderr
 
 
 @pytest.mark.extended
@@ -71,9 +71,9 @@ def test_archived_job_is_visible_in_cli_and_history_server(
     user.hadoop.wait_for_state(app["id"])
 
     def listed(*where: str) -> list[dict[str, Any]]:
-        found = user.flow("list", "-a", "--json", *where)
-        assert found.returncode == 0, found.stderr
-        return [job for job in json.loads(found.stdout) if job["name"] == "prices"]
+        listing = user.flow("list", "-a", "--json", *where)
+        assert listing.returncode == 0, listing.stderr
+        return [job for job in json.loads(listing.stdout) if job["name"] == "prices"]
 
     [job] = listed("-m", f"localhost:{free_port()}", archiving)
     assert job["state"] == "FAILED"

@@ -23,8 +23,8 @@ env = StreamExecutionEnvironment.get_execution_environment()
 {imports}
 def see(n):
     {body}
-with env.from_collection([1]).map(see).execute_and_collect() as found:
-    print("found", *found)
+with env.from_collection([1]).map(see).execute_and_collect() as results:
+    print("found", *results)
 """
 REPOSITORY = Path(__file__).parents[2]
 
@@ -37,10 +37,10 @@ class Session:
         self.uploads: list[dict[str, Any]] = []
         started = user.yarn_session("-d", "-n", "1", *SIZES, timeout=400)
         assert started.returncode == 0, started.stderr
-        found = re.search(r"application_\d+_\d+", started.stdout)
-        assert found, started.stdout
-        self.application_id = found[0]
-        self.said = started.stderr
+        match = re.search(r"application_\d+_\d+", started.stdout)
+        assert match, started.stdout
+        self.application_id = match[0]
+        self.stderr = started.stderr
 
     def environments(self) -> dict[str, int]:
         """Return the sizes of this user's environment archives on HDFS, by name."""
@@ -57,14 +57,14 @@ class Session:
         return self.user.start("flow", "run", *arguments, program)
 
     def run(self, body: str, *arguments: object, imports: str = "") -> str:
-        return found(self.start(body, *arguments, imports=imports))
+        return computed_value(self.start(body, *arguments, imports=imports))
 
 
-def found(process: subprocess.Popen[str]) -> str:
+def computed_value(process: subprocess.Popen[str]) -> str:
     """Wait for a job and return the value that it computed on the cluster."""
     out, err = process.communicate(timeout=300)
     assert process.returncode == 0, err
-    (line,) = (one for one in out.splitlines() if one.startswith("found "))
+    (line,) = (line for line in out.splitlines() if line.startswith("found "))
     return line.removeprefix("found ")
 
 
@@ -105,7 +105,7 @@ def test_job_needs_no_python_installation_on_nodes(session: Session) -> None:
     files, repository_is_there = json.loads(session.run(body))
     assert not repository_is_there
     assert len(files) >= 5
-    assert [one for one in files if f"/usercache/{session.user.name}/" not in one] == []
+    assert [file for file in files if f"/usercache/{session.user.name}/" not in file] == []
 
 
 @pytest.mark.extended
@@ -179,16 +179,16 @@ def test_concurrent_jobs_use_different_numpy_versions(session: Session, tmp_path
         pytest.skip("needs a wheel of numpy 1.26.4")
     (tmp_path / "requirements.txt").write_text("numpy==1.26.4\n")
     body = "import time, numpy; time.sleep(4); return numpy.__version__, int(numpy.arange(3).sum())"
-    one = session.start(body, "-pyreq", f"{tmp_path}/requirements.txt#{packages}")
-    with one, session.start(body) as two:
-        assert found(one) == "('1.26.4', 3)"
-        assert found(two).startswith("('2.")
+    first = session.start(body, "-pyreq", f"{tmp_path}/requirements.txt#{packages}")
+    with first, session.start(body) as second:
+        assert computed_value(first) == "('1.26.4', 3)"
+        assert computed_value(second).startswith("('2.")
 
 
 @pytest.mark.extended
 def test_pyexec_selects_interpreter_in_archive(session: Session) -> None:
     """A renamed copy of the client's environment simulates a conda-pack archive."""
-    large = max(session.environments().items(), key=lambda one: one[1])[0]
+    large = max(session.environments().items(), key=lambda pair: pair[1])[0]
     files = session.user.hadoop.filesystem
     local = session.user.work / "python.tar.gz"
     files.get(f"/user/{session.user.name}/.flowyarn/envs/{large}", str(local))
@@ -206,8 +206,8 @@ def test_pyexec_selects_interpreter_installed_on_nodes(session: Session) -> None
     if sys.version_info[:2] != (3, 11) or not Path("/usr/bin/python3.11").exists():
         pytest.skip("needs a system Python of the version in .venv")
     body = "import numpy, ssl; return sys.executable, os.path.dirname(ssl.__file__)"
-    said = eval(session.run(body, "-pyexec", "/usr/bin/python3.11"))
-    assert said == ("/usr/bin/python3.11", "/usr/lib/python3.11")
+    interpreter = eval(session.run(body, "-pyexec", "/usr/bin/python3.11"))
+    assert interpreter == ("/usr/bin/python3.11", "/usr/lib/python3.11")
     process = session.start(body, "-pyexec", "/usr/bin/no-such-python")
     _, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 1

@@ -23,8 +23,8 @@ LIFE_S = 120
 
 @pytest.fixture(scope="module")
 def company() -> Iterator[Company]:
-    with running_company("--kerberos", "--token-life", str(LIFE_S)) as made:
-        yield made
+    with running_company("--kerberos", "--token-life", str(LIFE_S)) as company:
+        yield company
 
 
 def session(user: User, memory_mib: int, *options: str) -> str:
@@ -60,7 +60,7 @@ def test_session_survives_token_expiry_only_with_keytab(company: Company) -> Non
         (lost,) = task_managers(company, lasting)
         lost.kill()
         succeeded(alice.flow("run", "-yid", lasting, "counting.py", f"{out}-3", 20, timeout=400))
-        assert len({one.pid for one in task_managers(company, lasting)} - {lost.pid}) == 2
+        assert len({manager.pid for manager in task_managers(company, lasting)} - {lost.pid}) == 2
         _, errors = running.communicate(timeout=400)
     assert running.returncode == 0, errors
     assert company.written(out) == list(range(1, count + 1))

@@ -39,10 +39,10 @@ GREEDY = """
 import time
 from flowyarn.datastream import StreamExecutionEnvironment
 
-kept = []
+ballast = []
 
 def keep(x):
-    kept.append(b"x" * (8 << 20))
+    ballast.append(b"x" * (8 << 20))
     time.sleep(0.02)
     return x
 
@@ -67,7 +67,7 @@ counts = (
     env.from_sequence(1, 700)
     .map(slowly, Types.TUPLE([Types.INT(), Types.INT()]))
     .key_by(lambda pair: pair[0])
-    .reduce(lambda one, other: (one[0], one[1] + other[1]))
+    .reduce(lambda left, right: (left[0], left[1] + right[1]))
 )
 counts.map(str, Types.STRING()).write_as_text(sys.argv[1])
 env.execute("survivor")
@@ -82,9 +82,9 @@ class Session:
         self.hadoop = user.hadoop
         started = user.yarn_session("-d", *SMALL, *arguments)
         assert started.returncode == 0, started.stderr
-        found = re.search(r"application_\d+_\d+", started.stdout + started.stderr)
-        assert found is not None, started.stdout
-        self.id = found.group()
+        match = re.search(r"application_\d+_\d+", started.stdout + started.stderr)
+        assert match is not None, started.stdout
+        self.id = match.group()
 
     @property
     def directory(self) -> ApplicationDirectory:
@@ -110,11 +110,11 @@ class Session:
 
     def task_managers(self) -> dict[str, psutil.Process]:
         """Return the running TaskManager processes by ID."""
-        found = {}
+        managers = {}
         for process in self.processes("yarn.task_manager"):
             with suppress(psutil.Error, KeyError):  # the process is exiting
-                found[process.environ()["FLOW_TM_ID"]] = process
-        return found
+                managers[process.environ()["FLOW_TM_ID"]] = process
+        return managers
 
     def processes(self, word: str) -> list[psutil.Process]:
         """Return the session's processes whose command line contains `word`."""
@@ -162,8 +162,8 @@ def submitted(process: subprocess.Popen[str]) -> str:
     """Return the ID of the job that a running `flow run` has submitted."""
     assert process.stdout is not None
     for line in process.stdout:
-        if found := re.search(r"JobID ([0-9a-f]{32})", line):
-            return found.group(1)
+        if match := re.search(r"JobID ([0-9a-f]{32})", line):
+            return match.group(1)
     raise AssertionError(process.communicate())
 
 
@@ -175,9 +175,9 @@ def runs_on(session: Session, count: int, job_id: str) -> dict[str, psutil.Proce
         return tasks["status"] == "RUNNING" and tasks["tasks"]["RUNNING"] == count
 
     wait_until(ready, f"{count} tasks run")
-    found = session.task_managers()
-    assert len(found) == count
-    return found
+    managers = session.task_managers()
+    assert len(managers) == count
+    return managers
 
 
 def test_killing_a_task_manager_fails_the_job_with_an_error_naming_the_signal(
@@ -188,8 +188,8 @@ def test_killing_a_task_manager_fails_the_job_with_an_error_naming_the_signal(
 
     process.send_signal(signal.SIGKILL)
 
-    said = ended(job)
-    assert name in said and "SIGKILL" in said
+    error = ended(job)
+    assert name in error and "SIGKILL" in error
     others = wait_until(lambda: session.task_managers().keys() - {name}, "another TaskManager")
     assert len(others) == 1
 
@@ -238,8 +238,8 @@ def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) ->
     [savepoint] = re.findall(
         r"Path: (hdfs://\S+/\.flowyarn/savepoints/savepoint-\S+)", stopped.stdout
     )
-    again = user.flow("run", *where, "-s", savepoint, "job.py", target)
-    assert again.returncode == 0, again.stderr
+    resumed = user.flow("run", *where, "-s", savepoint, "job.py", target)
+    assert resumed.returncode == 0, resumed.stderr
     lines = b"".join(files.cat(files.find(target)).values()).decode().splitlines()
     expected = [str((key, count)) for key in range(7) for count in range(1, 101)]
     assert sorted(lines) == sorted(expected), "each count update must appear exactly once"
@@ -248,9 +248,9 @@ def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) ->
 def test_job_error_shows_memory_usage_when_a_slot_exceeds_its_memory_limit(
     session: Session,
 ) -> None:
-    said = ended(session.run(GREEDY))
-    assert re.search(r"its processes used \d+ MiB of memory", said), said
-    assert re.search(r"a slot's share .*\d+ MiB", said), said
+    error = ended(session.run(GREEDY))
+    assert re.search(r"its processes used \d+ MiB of memory", error), error
+    assert re.search(r"a slot's share .*\d+ MiB", error), error
 
 
 def test_job_error_shows_memory_usage_when_yarn_kills_a_container_over_its_limit(
@@ -260,10 +260,10 @@ def test_job_error_shows_memory_usage_when_yarn_kills_a_container_over_its_limit
     [(name, process)] = runs_on(session, 1, submitted(job)).items()
     process.suspend()  # keep the TaskManager from enforcing the slot's memory limit
 
-    said = ended(job)
+    error = ended(job)
 
-    assert name in said and "killed by YARN" in said, said
-    assert re.search(r"Current usage: \S+ MB of 512 MB physical memory used", said), said
+    assert name in error and "killed by YARN" in error, error
+    assert re.search(r"Current usage: \S+ MB of 512 MB physical memory used", error), error
     wait_until(lambda: session.task_managers().keys() - {name}, "another TaskManager")
 
 

@@ -43,9 +43,9 @@ def home() -> Iterator[Path]:
 
 def status(home: Path) -> dict[str, Any]:
     ran = run_tool("status", "--json", "--home", home)
-    found: dict[str, Any] = json.loads(ran.stdout)
-    assert (ran.returncode == 0) == found["running"]
-    return found
+    report: dict[str, Any] = json.loads(ran.stdout)
+    assert (ran.returncode == 0) == report["running"]
+    return report
 
 
 def pids(home: Path) -> dict[str, int | None]:
@@ -72,9 +72,9 @@ def shell(home: Path, line: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.extended
 def test_repeated_start_command_does_not_restart_running_daemons(home: Path) -> None:
     before = pids(home)
-    again = run_tool("start", "--home", home)
-    assert again.returncode == 0, again.stderr
-    assert again.stdout.startswith("already running: 1 NodeManagers, HDFS hdfs://127.0.0.1:")
+    second_start = run_tool("start", "--home", home)
+    assert second_start.returncode == 0, second_start.stderr
+    assert second_start.stdout.startswith("already running: 1 NodeManagers, HDFS hdfs://127.0.0.1:")
     assert pids(home) == before
     assert set(before) == {"namenode", "datanode", "resourcemanager", "nodemanager0"}
 
@@ -95,8 +95,8 @@ def test_start_command_restarts_only_dead_daemons(home: Path) -> None:
 @pytest.mark.extended
 def test_data_and_ports_survive_a_restart(home: Path) -> None:
     ports = status(home)["ports"]
-    put = shell(home, "echo kept | hdfs dfs -put -f - /tmp/kept")
-    assert put.returncode == 0, put.stderr
+    upload = shell(home, "echo kept | hdfs dfs -put -f - /tmp/kept")
+    assert upload.returncode == 0, upload.stderr
     old = [pid for pid in pids(home).values() if pid]
     assert run_tool("stop", "--home", home).stdout == "stopped\n"
     assert not any(runs(pid) for pid in old)
@@ -119,16 +119,16 @@ def test_start_command_adds_or_removes_node_managers_to_match_nodes_option(home:
 
 @pytest.mark.extended
 def test_stop_command_kills_containers_of_a_dead_node_manager(home: Path, tmp_path: Path) -> None:
-    own = Hadoop(home / "conf", home / "bin", tmp_path, tmp_path)
-    application_id = submit(own.user("carol"), "exec sleep 600")
-    containers = wait_until(lambda: own.processes(application_id), "it runs")
+    hadoop = Hadoop(home / "conf", home / "bin", tmp_path, tmp_path)
+    application_id = submit(hadoop.user("carol"), "exec sleep 600")
+    containers = wait_until(lambda: hadoop.processes(application_id), "it runs")
     killed = pids(home)["nodemanager0"]
     assert killed is not None
     os.kill(killed, signal.SIGKILL)
     wait_until(lambda: not status(home)["running"], "the NodeManager is missed")
     assert any(runs(process.pid) for process in containers)
     assert run_tool("stop", "--home", home).stdout == "stopped\n"
-    assert not own.processes(application_id)
+    assert not hadoop.processes(application_id)
     assert run_tool("start", "--home", home).returncode == 0
 
 
@@ -155,7 +155,7 @@ def test_stop_command_does_not_kill_unrelated_process_named_in_stale_pid_file(
 
 @pytest.mark.extended(except_every=4)
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         ("yarn classpath --glob", "/hadoop-common-3.4.2.jar:"),
         ("yarn classpath", "/*\n"),
@@ -170,10 +170,10 @@ def test_stop_command_does_not_kill_unrelated_process_named_in_stale_pid_file(
         ("yarn app -list", "Total number of applications"),
     ],
 )
-def test_hadoop_cli_commands_succeed(hadoop: Hadoop, line: str, said: str) -> None:
+def test_hadoop_cli_commands_succeed(hadoop: Hadoop, line: str, expected: str) -> None:
     ran = shell(hadoop.conf_dir.parent, line)
     assert ran.returncode == 0, ran.stderr
-    assert said in ran.stdout
+    assert expected in ran.stdout
 
 
 def test_unknown_command_is_reported(hadoop: Hadoop) -> None:
@@ -303,8 +303,8 @@ def test_start_command_reports_that_a_port_is_in_use(home: Path, tmp_path: Path)
 
 @pytest.mark.extended
 def test_start_command_rejects_port_change_for_a_running_cluster(home: Path) -> None:
-    said = refused("start", "--home", home, "--ports-from", free_port())
-    assert "the cluster is already running with different ports" in said
+    error = refused("start", "--home", home, "--ports-from", free_port())
+    assert "the cluster is already running with different ports" in error
 
 
 def test_start_command_rejects_a_directory_with_unrelated_files(tmp_path: Path) -> None:
@@ -319,7 +319,7 @@ def test_env_command_fails_when_no_cluster_exists(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         (("--nodes", 0), "cannot start 0 NodeManagers"),
         (("--nodes", 65), "cannot start 65 NodeManagers"),
@@ -328,9 +328,9 @@ def test_env_command_fails_when_no_cluster_exists(tmp_path: Path) -> None:
     ],
 )
 def test_start_command_rejects_out_of_range_option_values(
-    tmp_path: Path, arguments: tuple[object, ...], said: str
+    tmp_path: Path, arguments: tuple[object, ...], message: str
 ) -> None:
-    assert said in refused("start", "--home", tmp_path, *arguments)
+    assert message in refused("start", "--home", tmp_path, *arguments)
 
 
 def test_start_command_uses_another_jdk_when_java_home_version_is_unsupported(
@@ -354,10 +354,10 @@ def test_start_command_reports_missing_maven_when_jars_are_not_cached(tmp_path: 
         target = shutil.which(name, path="/usr/bin:/bin")
         assert target
         (tools / name).symlink_to(target)
-    said = refused(
+    error = refused(
         "start", "--home", tmp_path / "home", PATH=str(tools), XDG_CACHE_HOME=str(tmp_path / "c")
     )
-    assert "Maven (mvn) was not found on the PATH" in said
+    assert "Maven (mvn) was not found on the PATH" in error
 
 
 @root_only
@@ -366,7 +366,7 @@ def test_start_command_reports_that_the_disk_is_full(tmp_path: Path) -> None:
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "none", disk], check=True)
     try:
-        said = refused("start", "--home", disk / "home")
+        error = refused("start", "--home", disk / "home")
     finally:
         subprocess.run(["umount", disk], check=True)
-    assert "is full (" in said
+    assert "is full (" in error

@@ -57,9 +57,9 @@ class Session:
         (user.work / "count.py").write_text(COUNT)
         done = user.yarn_session("-d", "-jm", "768", "-tm", "512", "-s", "1", "-n", "1")
         assert done.returncode == 0, done.stderr
-        found = re.search(r"application_\d+_\d+", done.stdout + done.stderr)
-        assert found is not None, done.stdout
-        self.id = found.group()
+        match = re.search(r"application_\d+_\d+", done.stdout + done.stderr)
+        assert match is not None, done.stdout
+        self.id = match.group()
 
     def logs(self, *arguments: object, **options: Any) -> str:
         done = self.user.flow("logs", "-yid", self.id, *arguments, **options)
@@ -101,20 +101,20 @@ class Follower:
 
     def wait_for(self, text: str) -> dict[str, Any]:
         def seen() -> dict[str, Any] | None:
-            return next((one for one in list(self.lines) if text in one["line"]), None)
+            return next((line for line in list(self.lines) if text in line["line"]), None)
 
-        found = wait_until(seen, f"the line {text!r} is shown")
-        assert found is not None
-        return found
+        shown_line = wait_until(seen, f"the line {text!r} is shown")
+        assert shown_line is not None
+        return shown_line
 
     def end(self, timeout: float = DEADLINE_S) -> str:
         """Wait for the process to exit and return its standard error."""
         assert self._process.stderr is not None
         self._process.wait(timeout)
         self._thread.join()
-        said = self._process.stderr.read()
-        assert self._process.returncode == 0, said
-        return said
+        stderr = self._process.stderr.read()
+        assert self._process.returncode == 0, stderr
+        return stderr
 
     def close(self) -> None:
         self._process.kill()
@@ -135,22 +135,22 @@ def following(session: Session, *arguments: object) -> Iterator[Follower]:
 
 
 def by_file(lines: list[dict[str, Any]]) -> Lines:
-    found: Lines = defaultdict(list)
-    for one in lines:
-        found[one["container"], one["file"]].append(one["line"])
-    return found
+    files: Lines = defaultdict(list)
+    for line in lines:
+        files[line["container"], line["file"]].append(line["line"])
+    return files
 
 
 def yarn_logs(user: User, application_id: str) -> Lines:
     """Return the output of `yarn logs`, grouped by container and file."""
     done = user.run("yarn", "logs", "-applicationId", application_id)
     assert done.returncode == 0, done.stderr
-    found: Lines = {}
+    files: Lines = {}
     pattern = r"Container: (\S+) on .*?\nLogType:(\S+)\n.*?LogContents:\n(.*?)\nEnd of LogType:"
     for container, name, text in re.findall(pattern, done.stdout, re.DOTALL):
         if lines := text.removesuffix("\n").split("\n") if text else []:
-            found[container, name] = lines
-    return found
+            files[container, name] = lines
+    return files
 
 
 OF_YARN = ("launch_container.sh", "directory.info", "prelaunch.out", "prelaunch.err")
@@ -186,39 +186,41 @@ def test_following_logs_prints_each_line_once_despite_container_kill_and_session
         assert second != victim
         # A client that starts only now also sees the lines of the killed container.
         late = by_file([json.loads(line) for line in session.logs("--json").splitlines()])
-        found = user.flow("logs", "-n", 1)
-        assert f"Found the YARN session {session.id}" in found.stderr
-        assert len(found.stdout.splitlines()) == 1
+        result = user.flow("logs", "-n", 1)
+        assert f"Found the YARN session {session.id}" in result.stderr
+        assert len(result.stdout.splitlines()) == 1
         session.stop()
         follower.end()
-    shown = by_file(follower.lines)
-    assert {victim, second} < {container for container, _ in shown}
+    files = by_file(follower.lines)
+    assert {victim, second} < {container for container, _ in files}
 
     for container, name, last in ((victim, "first", None), (second, "second", 20_000)):
         for file, verb in (("taskmanager.out", "printed"), ("taskmanager.log", "logged")):
             pattern = re.compile(rf"{name} {verb} (\d+)")
-            numbers = [int(m[1]) for text in shown[container, file] if (m := pattern.search(text))]
+            numbers = [int(m[1]) for text in files[container, file] if (m := pattern.search(text))]
             assert numbers == list(range(1, len(numbers) + 1))
             assert len(numbers) == last or (last is None and len(numbers) >= 2900)
     for key in ((victim, "taskmanager.log"), (victim, "taskmanager.out")):
-        assert late[key] == shown[key]
+        assert late[key] == files[key]
 
     session.collected()
     aggregated = of_flow(yarn_logs(user, session.id))
-    assert shown.keys() == aggregated.keys()
-    for key, lines in shown.items():
+    assert files.keys() == aggregated.keys()
+    for key, lines in files.items():
         assert lines == aggregated[key]
     afterwards = by_file([json.loads(line) for line in session.logs("--json").splitlines()])
-    assert afterwards == shown
+    assert afterwards == files
 
 
 def test_log_lines_identify_their_container_host_and_file(session: Session) -> None:
     session.collected()
     for line in session.logs("--json", "--grep", "logged 7$").splitlines():
-        said = json.loads(line)
-        assert sorted(said) == ["container", "file", "host", "line", "offset", "role"]
-        assert said["role"] == "taskmanager" and said["file"] == "taskmanager.log"
-        assert re.search(r"- \[(first|second) [0-9a-f]{8} .*\(1/1\)#0\] \1 logged 7$", said["line"])
+        entry = json.loads(line)
+        assert sorted(entry) == ["container", "file", "host", "line", "offset", "role"]
+        assert entry["role"] == "taskmanager" and entry["file"] == "taskmanager.log"
+        assert re.search(
+            r"- \[(first|second) [0-9a-f]{8} .*\(1/1\)#0\] \1 logged 7$", entry["line"]
+        )
     (line,) = session.logs("--grep", "second printed 7 ").splitlines()
     assert re.fullmatch(r"tm-\d+@\S+ \.out \| \[second [0-9a-f]{8} slot 0\] .* 7 x{7}", line)
 
@@ -247,7 +249,7 @@ def test_filter_options_select_log_lines(session: Session) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         (("--container", "99"), "no logs found for 99"),
         (("--taskmanager", "unknown"), "no logs found for unknown"),
@@ -257,11 +259,11 @@ def test_filter_options_select_log_lines(session: Session) -> None:
     ],
 )
 def test_invalid_arguments_fail_without_traceback(
-    session: Session, arguments: tuple[str, ...], said: str
+    session: Session, arguments: tuple[str, ...], message: str
 ) -> None:
     done = session.user.flow("logs", "-yid", session.id, *arguments)
     assert done.returncode in (1, 2) and done.stdout == ""
-    assert said in done.stderr and "Traceback" not in done.stderr
+    assert message in done.stderr and "Traceback" not in done.stderr
 
 
 def test_flow_logs_fails_for_unknown_application_other_user_or_missing_hadoop_conf(

@@ -139,15 +139,19 @@ def ended(user: User, application_id: str, status: str) -> dict[str, Any]:
 def results_of(user: User, application_id: str) -> list[dict[str, Any]]:
     """Return the stored results of the application's terminated jobs."""
     files = user.hadoop.filesystem
-    kept = files.cat(files.glob(f"/user/{user.name}/.flowyarn/results/*.json")).values()
-    kept = map(json.loads, kept)
-    return [one for one in kept if one["application-id"] == application_id != one["job-id"]]
+    results = files.cat(files.glob(f"/user/{user.name}/.flowyarn/results/*.json")).values()
+    results = map(json.loads, results)
+    return [
+        result
+        for result in results
+        if result["application-id"] == application_id != result["job-id"]
+    ]
 
 
 def job_of(ran: subprocess.CompletedProcess[str]) -> str:
-    found = re.search(r"^Job has been submitted with JobID ([0-9a-f]{32})$", ran.stdout, re.M)
-    assert found, ran.stdout + ran.stderr
-    return found[1]
+    match = re.search(r"^Job has been submitted with JobID ([0-9a-f]{32})$", ran.stdout, re.M)
+    assert match, ran.stdout + ran.stderr
+    return match[1]
 
 
 def test_program_packaged_as_zip_file_runs_on_per_job_cluster(user: User) -> None:
@@ -168,7 +172,7 @@ def test_program_packaged_as_zip_file_runs_on_per_job_cluster(user: User) -> Non
     app = ended(user, newest(user)["id"], "SUCCEEDED")
     assert app["name"] == "wc"
     parts = [f"{home}/out"] if files.isfile(f"{home}/out") else sorted(files.find(f"{home}/out"))
-    lines = b"".join(files.cat_file(one) for one in parts).decode().splitlines()
+    lines = b"".join(files.cat_file(part) for part in parts).decode().splitlines()
     assert "('to', 2)" in lines or "(to,2)" in lines, lines
 
 
@@ -191,12 +195,12 @@ def test_stopping_detached_job_prints_savepoint_path(user: User) -> None:
     assert f"\nApplication id: {application_id}\nJobManager Web Interface: http://" in ran.stdout
 
     def stopped() -> str:
-        said = user.flow("stop", "-yid", application_id, job)
-        assert said.returncode == 0 or "not all tasks are running" in said.stderr, said.stderr
-        return said.stdout if said.returncode == 0 else ""
+        result = user.flow("stop", "-yid", application_id, job)
+        assert result.returncode == 0 or "not all tasks are running" in result.stderr, result.stderr
+        return result.stdout if result.returncode == 0 else ""
 
-    said = wait_until(stopped, "the job runs, and is stopped")
-    assert re.search(r"Path: hdfs://\S+/\.flowyarn/savepoints/savepoint-\S+", said)
+    output = wait_until(stopped, "the job runs, and is stopped")
+    assert re.search(r"Path: hdfs://\S+/\.flowyarn/savepoints/savepoint-\S+", output)
     ended(user, application_id, "SUCCEEDED")
 
 
@@ -207,9 +211,9 @@ def test_ctrl_c_cancels_job_with_shutdown_on_attached_exit(user: User) -> None:
     ) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         running.send_signal(signal.SIGINT)
-        _, said = running.communicate(timeout=DEADLINE_S)
+        _, stderr = running.communicate(timeout=DEADLINE_S)
         assert running.returncode == 130
-        assert "Cancelled job" in said
+        assert "Cancelled job" in stderr
         ended(user, newest(user)["id"], "KILLED")
 
 
@@ -219,10 +223,10 @@ def test_ctrl_c_leaves_job_running_and_prints_cancel_command(user: User) -> None
     with started(user, "flow", *command) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         running.send_signal(signal.SIGINT)
-        _, said = running.communicate(timeout=DEADLINE_S)
+        _, stderr = running.communicate(timeout=DEADLINE_S)
         application_id = newest(user)["id"]
-        assert f"`flow cancel -yid {application_id} " in said
-        job = re.search(r"flow cancel -yid \S+ ([0-9a-f]{32})", said)
+        assert f"`flow cancel -yid {application_id} " in stderr
+        job = re.search(r"flow cancel -yid \S+ ([0-9a-f]{32})", stderr)
         assert job
         listed = user.flow("list", "-yid", application_id)
         assert f"{job[1]} : endless" in listed.stdout, listed.stderr
@@ -252,7 +256,7 @@ def test_application_mode_runs_main_in_application_master(user: User) -> None:
     ended(user, application_id[1], "SUCCEEDED")
     files = user.hadoop.filesystem
     parts = [out] if files.isfile(out) else sorted(files.find(out))
-    lines = sorted(b"".join(files.cat_file(one) for one in parts).decode().splitlines())
+    lines = sorted(b"".join(files.cat_file(part) for part in parts).decode().splitlines())
     assert lines[-1] == "ONE"
     assert re.fullmatch(r"CONTAINER_(E\d+_)?\d+_\d+_01_000001", lines[0]), lines
 
@@ -276,9 +280,9 @@ def test_client_reports_failure_after_application_master_crash(user: User) -> No
         application_id = newest(user)["id"]
         [master] = user.hadoop.processes(application_id, "com.anaconda.skein.ApplicationMaster")
         master.kill()
-        _, said = running.communicate(timeout=DEADLINE_S)
+        _, stderr = running.communicate(timeout=DEADLINE_S)
         assert running.returncode == 1
-        assert f"{application_id} has ended (FAILED)" in said
+        assert f"{application_id} has ended (FAILED)" in stderr
         user.hadoop.clean([application_id], timeout=0)
 
 
@@ -292,8 +296,8 @@ def test_client_stays_attached_across_application_attempts(user: User) -> None:
         application_id = newest(user)["id"]
         [master] = user.hadoop.processes(application_id, "com.anaconda.skein.ApplicationMaster")
         master.kill()
-        out, said = running.communicate(timeout=240)
-    assert running.returncode == 0, said
+        out, stderr = running.communicate(timeout=240)
+    assert running.returncode == 0, stderr
     assert "has finished" in out
     ended(user, application_id, "SUCCEEDED")
     assert len(user.hadoop.attempts(application_id)) == 2

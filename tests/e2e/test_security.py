@@ -61,28 +61,32 @@ class Session:
 
     def processes(self) -> list[psutil.Process]:
         """Return the application's Python processes, which are the flowyarn processes."""
-        found = self.hadoop.processes(self.application_id)
-        return [one for one in found if "python" in one.name()]
+        processes = self.hadoop.processes(self.application_id)
+        return [process for process in processes if "python" in process.name()]
 
     def ports(self) -> list[Address]:
         """Return all addresses on which the session's processes listen."""
-        found = set()
+        addresses = set()
         for process in self.processes():
-            for one in process.net_connections("inet"):
-                if one.status == psutil.CONN_LISTEN:
-                    host = "127.0.0.1" if one.laddr.ip in ("0.0.0.0", "::") else one.laddr.ip
-                    found.add((host, one.laddr.port))
-        return sorted(found)
+            for connection in process.net_connections("inet"):
+                if connection.status == psutil.CONN_LISTEN:
+                    host = (
+                        "127.0.0.1"
+                        if connection.laddr.ip in ("0.0.0.0", "::")
+                        else connection.laddr.ip
+                    )
+                    addresses.add((host, connection.laddr.port))
+        return sorted(addresses)
 
     def proxied(self) -> list[Address]:
         """Return the loopback-only addresses, which serve the REST API for YARN's proxies."""
         listening = [
-            one.laddr
+            connection.laddr
             for process in self.processes()
-            for one in process.net_connections("inet")
-            if one.status == psutil.CONN_LISTEN
+            for connection in process.net_connections("inet")
+            if connection.status == psutil.CONN_LISTEN
         ]
-        return [tuple(one) for one in listening if one.ip == "127.0.0.1"]  # type: ignore[misc]
+        return [tuple(address) for address in listening if address.ip == "127.0.0.1"]  # type: ignore[misc]
 
     def records(self) -> int:
         """Assert that the job is RUNNING and return the number of records read so far."""
@@ -106,27 +110,27 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
     # Each heartbeat reports the number of records read to the JobManager.
     often = ("-D", "heartbeat.interval=500ms")
     done = user.yarn_session(*size, *often, "-nm", "security", "-d")
-    found = re.search(r"application_\d+_\d+", done.stdout)
-    assert found, done.stdout + done.stderr
+    match = re.search(r"application_\d+_\d+", done.stdout)
+    assert match, done.stdout + done.stderr
     (user.work / "job.py").write_text(JOB)
-    run = user.flow("run", "-d", "-yid", found[0], "job.py")
+    run = user.flow("run", "-d", "-yid", match[0], "job.py")
     job = re.search(r"JobID ([0-9a-f]{32})", run.stdout)
     assert job, run.stdout + run.stderr
-    session = Session(hadoop, user, found[0], job[1])
+    session = Session(hadoop, user, match[0], job[1])
     wait_until(session.records, "the job reads")
     yield session
-    user.yarn_session("-id", found[0], stdin="stop\n")
-    hadoop.wait_for_state(found[0])
+    user.yarn_session("-id", match[0], stdin="stop\n")
+    hadoop.wait_for_state(match[0])
 
 
 @pytest.fixture(autouse=True)
 def unharmed(session: Session) -> Iterator[None]:
     """Check that all processes survive the test and that the job continues to make progress."""
-    pids = {one.pid for one in session.processes()}
+    pids = {process.pid for process in session.processes()}
     before = session.records()
     yield
     wait_until(lambda: session.records() > before, "the job reads on")
-    assert {one.pid for one in session.processes()} == pids
+    assert {process.pid for process in session.processes()} == pids
 
 
 def try_all(session: Session, attempt: Callable[..., Any], *arguments: Any) -> list[Any]:
@@ -137,10 +141,10 @@ def try_all(session: Session, attempt: Callable[..., Any], *arguments: Any) -> l
 
 
 def _garbage(address: Address) -> bytes:
-    said = [
+    replies = [
         stranger.say_each(address, stranger.garbage(), wait_s=0.5, tls=tls) for tls in (False, True)
     ]
-    return b"".join(sum(said, []))
+    return b"".join(sum(replies, []))
 
 
 def test_replies_to_malformed_network_input_contain_no_job_data_or_secrets(
@@ -193,8 +197,8 @@ def test_rest_api_requires_token(session: Session) -> None:
         )
     ]
     answers = as_other_user(_ask, session.rest, requests)
-    assert {_status(one) for one in answers} <= {401, 404, 405}
-    assert not any(MARK.encode() in one for one in answers)
+    assert {_status(answer) for answer in answers} <= {401, 404, 405}
+    assert not any(MARK.encode() in answer for answer in answers)
     assert all(map(_is_nothing, as_other_user(_ask_plainly, session.rest, requests[:9])))
 
 
@@ -204,8 +208,8 @@ def test_web_ui_static_files_leak_no_job_data(session: Session) -> None:
     requests = [stranger.http("GET", path, host) for path in ("/", *others)]
     page, *missing = as_other_user(_ask, session.rest, requests)
     assert _status(page) == 200
-    assert {_status(one) for one in missing} <= {401, 404}
-    assert not any(MARK.encode() in one for one in (page, *missing))
+    assert {_status(answer) for answer in missing} <= {401, 404}
+    assert not any(MARK.encode() in answer for answer in (page, *missing))
 
 
 def test_rest_api_rejects_untrusted_host_and_origin_headers(session: Session) -> None:
@@ -215,7 +219,7 @@ def test_rest_api_rejects_untrusted_host_and_origin_headers(session: Session) ->
         stranger.http("GET", "/jobs", {"Origin": "http://evil.example"}),
         stranger.http("GET", "/jobs", {"Origin": "null"}),
     ]
-    assert [_status(one) for one in as_other_user(_ask, session.rest, requests)] == [403] * 4
+    assert [_status(answer) for answer in as_other_user(_ask, session.rest, requests)] == [403] * 4
 
 
 def test_port_behind_yarn_proxy_returns_404_unless_url_has_the_secret_prefix(
@@ -235,7 +239,7 @@ def test_port_behind_yarn_proxy_returns_404_unless_url_has_the_secret_prefix(
         for method in ("GET", "PUT")
     ]
     answers = as_other_user(_ask_plainly, proxied, requests)
-    assert {_status(one) for one in answers} == {404}
+    assert {_status(answer) for answer in answers} == {404}
 
 
 def _flood_rest(address: Address) -> list[bytes]:
@@ -250,7 +254,9 @@ def _flood_rest(address: Address) -> list[bytes]:
 
 
 def test_unauthenticated_request_bodies_are_not_buffered(session: Session) -> None:
-    (manager,) = [one for one in session.processes() if JOB_MANAGER in one.cmdline()[:4]]
+    (manager,) = [
+        process for process in session.processes() if JOB_MANAGER in process.cmdline()[:4]
+    ]
     before = manager.memory_info().rss
     as_other_user(_flood_rest, session.rest)
     (proxied,) = session.proxied()
@@ -280,8 +286,8 @@ def _rpc(address: Address) -> list[bytes]:
         ("FetchBlob", (b"\x0a\x40" + b"0" * 64,)),
         ("Nothing", (b"",)),
     )
-    said = [stranger.grpc_call(f"{GATEWAY}/{name}", *messages) for name, messages in calls]
-    return [*stranger.say_each(address, said), *stranger.say_each(address, said, tls=True)]
+    payloads = [stranger.grpc_call(f"{GATEWAY}/{name}", *messages) for name, messages in calls]
+    return [*stranger.say_each(address, payloads), *stranger.say_each(address, payloads, tls=True)]
 
 
 def test_rpc_ignores_unauthenticated_calls(session: Session) -> None:
@@ -299,8 +305,8 @@ def test_rpc_ignores_unauthenticated_calls(session: Session) -> None:
 
 def test_slots_reject_clients_without_secret(session: Session) -> None:
     others = {session.rest, session.rpc, *session.proxied()}
-    known = {port for _, port in others}
-    slots = [one for one in session.ports() if one[1] not in known]
+    other_ports = {port for _, port in others}
+    slots = [port for port in session.ports() if port[1] not in other_ports]
     assert len(slots) == 2
     for slot in slots:
         assert b"FLWY" not in as_other_user(stranger.wrong_proof, slot)
@@ -319,7 +325,7 @@ def _connects(path: Path) -> bool:
 
 
 def test_unix_sockets_are_accessible_only_to_owner(session: Session) -> None:
-    directories = {Path(one.environ()["PWD"]) for one in session.processes()}
+    directories = {Path(process.environ()["PWD"]) for process in session.processes()}
     paths = [
         path
         for directory in directories
@@ -332,15 +338,15 @@ def test_unix_sockets_are_accessible_only_to_owner(session: Session) -> None:
 
 
 def _readable(paths: list[str]) -> list[str]:
-    found = []
+    matching_paths = []
     for path in paths:
         try:
             with open(path, "rb") as file:
                 file.read(1)
-            found.append(path)
+            matching_paths.append(path)
         except OSError:
             continue
-    return found
+    return matching_paths
 
 
 def test_secret_files_on_nodes_are_unreadable_by_other_users(session: Session) -> None:

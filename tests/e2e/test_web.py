@@ -39,9 +39,9 @@ class Session:
     def submit(self) -> str:
         (self.user.work / "job.py").write_text(JOB)
         done = self.user.flow("run", "-d", "-yid", self.application_id, "job.py")
-        found = re.search(r"JobID ([0-9a-f]{32})", done.stdout)
-        assert found, done.stdout + done.stderr
-        return found[1]
+        match = re.search(r"JobID ([0-9a-f]{32})", done.stdout)
+        assert match, done.stdout + done.stderr
+        return match[1]
 
     def ask(self, method: str, path: str) -> tuple[int, Any]:
         """Send a request through the ResourceManager's proxy and return the status and body."""
@@ -65,12 +65,12 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
     user = hadoop.user(machine="web")
     size = ("-n", 1, "-s", 2, "-jm", 768, "-tm", 512, "-D", "heartbeat.interval=500ms")
     done = user.yarn_session(*size, "-nm", "web", "-d")
-    found = re.search(r"application_\d+_\d+", done.stdout)
-    assert found, done.stdout + done.stderr
-    yield Session(user, found[0])
-    if hadoop.application(found[0])["state"] == "RUNNING":
-        user.yarn_session("-id", found[0], stdin="stop\n")
-        hadoop.wait_for_state(found[0])
+    match = re.search(r"application_\d+_\d+", done.stdout)
+    assert match, done.stdout + done.stderr
+    yield Session(user, match[0])
+    if hadoop.application(match[0])["state"] == "RUNNING":
+        user.yarn_session("-id", match[0], stdin="stop\n")
+        hadoop.wait_for_state(match[0])
 
 
 @pytest.fixture(scope="module")
@@ -108,7 +108,7 @@ def test_tracking_url_leads_to_web_ui(session: Session, browser: Browser) -> Non
     browser.click(".files a", "taskmanager.out")
     lines = browser.wait(lambda: len(browser.all(".lines li")), "printed lines")
     browser.wait(lambda: len(browser.all(".lines li")) > lines, "more lines: it is followed")
-    assert not [one for one in browser.all(".files a") if one.text == "launch_container.sh"]
+    assert not [link for link in browser.all(".files a") if link.text == "launch_container.sh"]
 
     browser.open(f"{session.page}#/jobs/{job_id}")
     browser.click("button", "Cancel job")
@@ -121,11 +121,11 @@ def test_tracking_url_leads_to_web_ui(session: Session, browser: Browser) -> Non
 
 def test_tracking_url_from_yarn_cli_leads_to_web_ui(session: Session, browser: Browser) -> None:
     report = session.user.run("yarn", "application", "-status", session.application_id).stdout
-    found = re.search(r"Tracking-URL : (\S+)", report)
-    assert found, report
+    match = re.search(r"Tracking-URL : (\S+)", report)
+    assert match, report
     # This is the ApplicationMaster's own address. It redirects clients to the proxy unless they
     # connect from the proxy's host, which all clients on this machine do.
-    browser.open(found[1])
+    browser.open(match[1])
     browser.click("#servicePages")
     browser.click(".dropdown-menu a", "flowyarn")
     browser.find(".tile", "TaskManagers")

@@ -46,15 +46,15 @@ env.execute("endless")
 
 
 def application_of(text: str) -> str:
-    found = re.search(r"application_\d+_\d+", text)
-    assert found, text
-    return found[0]
+    match = re.search(r"application_\d+_\d+", text)
+    assert match, text
+    return match[0]
 
 
 def job_of(text: str) -> str:
-    found = re.search(r"^Job has been submitted with JobID ([0-9a-f]{32})$", text, re.MULTILINE)
-    assert found, text
-    return found[1]
+    match = re.search(r"^Job has been submitted with JobID ([0-9a-f]{32})$", text, re.MULTILINE)
+    assert match, text
+    return match[1]
 
 
 def start_session(
@@ -130,11 +130,11 @@ def test_session_has_requested_name_and_resources(alice: User, session: str) -> 
     rest = cluster_of(alice, session).rest()
 
     def there() -> bool:
-        found = rest.get("/overview")
-        return bool(found["taskmanagers"] == 2 and found["slots-total"] == 4)
+        overview = rest.get("/overview")
+        return bool(overview["taskmanagers"] == 2 and overview["slots-total"] == 4)
 
     wait_until(there, "two TaskManagers of two slots")
-    sizes = {one["totalMemoryNeededMB"] for one in alice.hadoop.containers(session)}
+    sizes = {container["totalMemoryNeededMB"] for container in alice.hadoop.containers(session)}
     assert sizes == {768, 640}
 
 
@@ -150,11 +150,11 @@ def test_flow_commands_find_the_running_session_without_an_application_id(
     assert f"{job} : squares (FINISHED)" in listed.stdout, listed.stderr
 
 
-@pytest.mark.parametrize("how", ["-yid", "-m yarn-cluster -yid", "-t yarn-session -D"])
-def test_session_can_be_selected_by_application_id(alice: User, session: str, how: str) -> None:
-    named = f"yarn.application.id={session}" if how.endswith("-D") else session
+@pytest.mark.parametrize("option", ["-yid", "-m yarn-cluster -yid", "-t yarn-session -D"])
+def test_session_can_be_selected_by_application_id(alice: User, session: str, option: str) -> None:
+    named = f"yarn.application.id={session}" if option.endswith("-D") else session
     elsewhere = {"TMPDIR": "/nonexistent", "HOME": str(alice.directory / "home")}
-    ran = alice.flow("run", *how.split(), named, "squares.py", 3, environ=elsewhere)
+    ran = alice.flow("run", *option.split(), named, "squares.py", 3, environ=elsewhere)
     assert ran.returncode == 0, ran.stderr
     assert "14" in ran.stdout.splitlines()
 
@@ -166,7 +166,7 @@ def test_jobs_can_be_listed_and_canceled(alice: User, session: str) -> None:
 
     def states() -> dict[str, str]:
         listed = alice.flow("list", "-a", "--json", "-yid", session)
-        return {one["id"]: one["state"] for one in json.loads(listed.stdout)}
+        return {job["id"]: job["state"] for job in json.loads(listed.stdout)}
 
     wait_until(lambda: states()[job] == "RUNNING", "the job runs")
     cancelled = alice.flow("cancel", "-yid", session, job)
@@ -177,11 +177,13 @@ def test_jobs_can_be_listed_and_canceled(alice: User, session: str) -> None:
 
 def test_sql_queries_run_on_session(alice: User, session: str) -> None:
     query = "SELECT a, COUNT(*) AS n FROM (VALUES (1), (2), (1)) AS t(a) GROUP BY a"
-    said = alice.flow("sql", "--json", "-e", "SET 'execution.runtime-mode' = 'batch'", "-e", query)
-    assert said.returncode == 0, said.stderr
-    rows = [json.loads(line) for line in said.stdout.splitlines() if line.startswith("{")]
+    result = alice.flow(
+        "sql", "--json", "-e", "SET 'execution.runtime-mode' = 'batch'", "-e", query
+    )
+    assert result.returncode == 0, result.stderr
+    rows = [json.loads(line) for line in result.stdout.splitlines() if line.startswith("{")]
     assert sorted(rows, key=lambda row: row["a"]) == [{"a": 1, "n": 2}, {"a": 2, "n": 1}]
-    assert session in said.stderr
+    assert session in result.stderr
 
 
 def test_flow_list_runs_without_a_jvm_and_uses_little_cpu_time(alice: User, session: str) -> None:
@@ -201,26 +203,26 @@ def test_flow_list_runs_without_a_jvm_and_uses_little_cpu_time(alice: User, sess
 
 def processor_time(call: Callable[[], object]) -> float:
     """Return the CPU seconds that child processes use during `call`, as the best of two runs."""
-    taken = []
+    cpu_seconds = []
     for _ in range(2):
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         call()
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
-        taken.append(after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime)
-    return min(taken)
+        cpu_seconds.append(after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime)
+    return min(cpu_seconds)
 
 
 def test_flow_info_prints_the_execution_plan_as_json(alice: User, session: str) -> None:
-    shown = alice.flow("info", "--json", "-yid", session, "endless.py")
-    assert shown.returncode == 0, shown.stderr
-    assert json.loads(shown.stdout)["nodes"]
+    result = alice.flow("info", "--json", "-yid", session, "endless.py")
+    assert result.returncode == 0, result.stderr
+    assert json.loads(result.stdout)["nodes"]
 
 
 def test_yarn_session_query_flag_prints_node_managers_and_queues(alice: User, session: str) -> None:
-    shown = alice.yarn_session("-q")
-    assert shown.returncode == 0, shown.stderr
+    result = alice.yarn_session("-q")
+    assert result.returncode == 0, result.stderr
     for word in ("NodeManagers in the cluster: ", "memory MiB", "vcores", "queue", "default"):
-        assert word in shown.stdout
+        assert word in result.stdout
     assert alice.flow("run", "-yq").stdout.startswith("NodeManagers in the cluster: ")
 
 
@@ -280,9 +282,9 @@ def test_attached_client_reports_killed_session(hadoop: Hadoop) -> None:
         assert attached.stdout
         application_id = application_of(attached.stdout.readline())
         hadoop.kill(application_id)
-        _, said = attached.communicate(timeout=DEADLINE_S)
+        _, stderr = attached.communicate(timeout=DEADLINE_S)
         assert attached.returncode == 1
-        assert f"error: {application_id} has ended (KILLED)" in said
+        assert f"error: {application_id} has ended (KILLED)" in stderr
 
 
 @pytest.mark.extended

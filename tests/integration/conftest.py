@@ -90,7 +90,7 @@ class Everywhere:
 
     def script(self, name: str, action: str) -> None:
         directories = {
-            f"FLOW_{one}_DIR": str(self.directory / one.lower()) for one in ("CONF", "LOG")
+            f"FLOW_{kind}_DIR": str(self.directory / kind.lower()) for kind in ("CONF", "LOG")
         }
         environ = {**os.environ, **directories, "FLOW_PID_DIR": str(self.directory)}
         command = [str(SCRIPTS / f"{name}.sh"), action]

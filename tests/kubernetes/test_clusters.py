@@ -60,7 +60,7 @@ def test_session_cluster_that_ran_jobs_leaves_no_kubernetes_resources_after_dele
     assert written(out) == list(range(100))
     job = re.findall(r"JobID (\w+)", done.stdout)[0]
     jobs = json.loads(kubernetes.flow("list", "-a", "--json").stdout)
-    assert [(one["id"], one["state"]) for one in jobs] == [(job, "FINISHED")]
+    assert [(job["id"], job["state"]) for job in jobs] == [(job, "FINISHED")]
     assert "JobManager is up" in kubernetes.flow("logs", "--jobmanager").stdout
 
     broken = kubernetes.flow("run", NO_RESTART, program(kubernetes.shared, "1 / (value - 50)"))
@@ -102,11 +102,11 @@ def test_no_records_are_lost_when_pods_are_deleted(kubernetes: Kubernetes, repli
             await_condition(
                 lambda old=victim, role=role: kubernetes.pods(role, ready=True) not in ([], [old]),
             )
-        said, _ = client.communicate(timeout=200)
+        output, _ = client.communicate(timeout=200)
     finally:
         client.kill()
-    assert client.returncode == 0, said
-    assert said.count("restarted from checkpoint") >= 1, said
+    assert client.returncode == 0, output
+    assert output.count("restarted from checkpoint") >= 1, output
     assert written(out) == list(range(count))
 
 
@@ -153,7 +153,7 @@ def test_task_manager_out_of_memory_error_mentions_the_process_size_option(
 
 
 @pytest.mark.parametrize(
-    ("options", "what"),
+    ("options", "message"),
     [
         ({"kubernetes_container_image_ref": "localhost:1/none:1"}, "localhost:1/none:1"),
         ({"kubernetes_namespace": "nowhere"}, 'namespaces "nowhere" not found'),
@@ -162,11 +162,11 @@ def test_task_manager_out_of_memory_error_mentions_the_process_size_option(
     ],
 )
 def test_failed_startup_reports_cause_and_leaves_no_resources(
-    kubernetes: Kubernetes, options: dict[str, str], what: str
+    kubernetes: Kubernetes, options: dict[str, str], message: str
 ) -> None:
     done = kubernetes.session(**options)
     assert done.returncode == 1
-    assert what in done.stderr and "Traceback" not in done.stderr
+    assert message in done.stderr and "Traceback" not in done.stderr
     await_condition(lambda: not kubernetes.left())
 
 

@@ -48,16 +48,16 @@ Step = dict[str, Any]
 
 def programs() -> Iterator[dict[str, Any]]:
     """Yield all programs, extracting them from the jar on first use."""
-    found = CACHE / "programs.jsonl"
-    if not found.exists():
+    cache_file = CACHE / "programs.jsonl"
+    if not cache_file.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
         copy = f"-DoutputDirectory={CACHE}/lib"
         subprocess.run(["mvn", "-q", "dependency:copy-dependencies", copy], cwd=JAVA, check=True)
         jar = next((CACHE / "lib").glob("flink-table-planner*-tests.jar"))
         command = ["java", "-cp", f"{CACHE}/lib/*", str(JAVA / "Programs.java"), str(jar)]
         text = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
-        found.write_text(text)
-    yield from map(json.loads, found.read_text().splitlines())
+        cache_file.write_text(text)
+    yield from map(json.loads, cache_file.read_text().splitlines())
 
 
 def value_of(value: Any, kind: DataType) -> Any:
@@ -66,11 +66,11 @@ def value_of(value: Any, kind: DataType) -> Any:
         return None
     if isinstance(kind, RowType):
         fields = zip(value[1:], kind.field_types(), strict=True)
-        return Row(*[value_of(*one) for one in fields])
+        return Row(*[value_of(*field) for field in fields])
     if kind.name in ("ARRAY", "MAP"):
         inner = kind.parameters[-1]
         if kind.name == "ARRAY":
-            return [value_of(one, inner) for one in value]
+            return [value_of(item, inner) for item in value]
         return {value_of(k, kind.parameters[0]): value_of(v, inner) for k, v in value.items()}
     if kind.name == "TIMESTAMP_LTZ":
         if isinstance(value, int):
@@ -102,7 +102,7 @@ def add_source(tables: StreamTableEnvironment, step: Step) -> None:
     """Register the rows of a source as a view."""
     text, schema = declared(step, "values")
     fields = schema.read_fields
-    types = [one.data_type for one in fields]
+    types = [field.data_type for field in fields]
     rows = [
         Row.of_kind(KINDS[kind], *map(value_of, values, types))
         for kind, *values in (step["dataBeforeRestore"] or []) + (step["dataAfterRestore"] or [])
@@ -111,33 +111,33 @@ def add_source(tables: StreamTableEnvironment, step: Step) -> None:
     stream = tables._env.from_collection(rows, DataTypes.ROW(fields).to_type_info())
     relation: Relation = StreamScan(stream, fields, kinds != {RowKind.INSERT})
     if kinds != {RowKind.INSERT} and schema.primary_key and RowKind.UPDATE_BEFORE not in kinds:
-        keys = tuple([relation.names.index(one) for one in schema.primary_key])
+        keys = tuple([relation.names.index(name) for name in schema.primary_key])
         relation = ChangelogNormalize(relation, keys)
-    made = with_schema(
+    view = with_schema(
         relation, schema.columns, schema.watermark, tables._catalogs, SqlText(text), each_row=True
     )
-    tables._catalogs.put([step["name"]], View(made), replaces=True)
+    tables._catalogs.put([step["name"]], View(view), replaces=True)
 
 
 def plain(text: str) -> str:
     """Round the decimal numbers in a formatted row to six significant digits."""
-    return re.sub(r"-?\d+\.\d+(E-?\d+)?", lambda found: f"{float(found[0]):.6g}", text)
+    return re.sub(r"-?\d+\.\d+(E-?\d+)?", lambda match: f"{float(match[0]):.6g}", text)
 
 
 def expected(sink: Step) -> list[str]:
     """Return the changelog that Flink's program expects."""
-    found: list[str] = []
+    changes: list[str] = []
     for part in ("expectedBeforeRestore", "expectedAfterRestore"):
-        found += sink.get(f"{part}Strings") or [
+        changes += sink.get(f"{part}Strings") or [
             f"{kind}[{', '.join(map(java_text, values))}]" for kind, *values in sink[part] or []
         ]
-    return [plain(one) for one in found]
+    return [plain(change) for change in changes]
 
 
 def java_text(value: Any) -> str:
     """Format a value as Java prints it."""
     if isinstance(value, dict):
-        return f"{{{', '.join([f'{key}={java_text(one)}' for key, one in value.items()])}}}"
+        return f"{{{', '.join([f'{key}={java_text(item)}' for key, item in value.items()])}}}"
     return (
         "null" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
     )
@@ -147,17 +147,17 @@ def table_of(changes: Sequence[str], keys: Sequence[int]) -> Any:
     """Materialize a changelog. With a key, keep only the latest row per key."""
     if not keys:
         rows: Counter[str] = Counter()
-        for one in changes:
-            rows[one[2:]] += -1 if one.startswith(("-U", "-D")) else 1
+        for change in changes:
+            rows[change[2:]] += -1 if change.startswith(("-U", "-D")) else 1
         return {row: count for row, count in rows.items() if count}
     latest: dict[Any, str] = {}
-    for one in changes:
-        values = one[3:-1].split(", ")
+    for change in changes:
+        values = change[3:-1].split(", ")
         key = tuple([values[place] for place in keys])
-        if one.startswith("-D"):
+        if change.startswith("-D"):
             latest.pop(key, None)
-        elif not one.startswith("-U"):
-            latest[key] = one[2:]
+        elif not change.startswith("-U"):
+            latest[key] = change[2:]
     return latest
 
 
@@ -191,27 +191,27 @@ def outcome(program: dict[str, Any]) -> tuple[str, str] | None:
     by_kind: dict[str, list[Step]] = {}
     for step in program["steps"]:
         by_kind.setdefault(step["step"], []).append(step)
-    statements = [one["sql"] for one in by_kind.get("SqlTestStep", [])]
+    statements = [step["sql"] for step in by_kind.get("SqlTestStep", [])]
     sinks = by_kind.get("SinkTestStep", [])
     others = {"FunctionTestStep", "TemporalFunctionTestStep"} & by_kind.keys()
     if others or not statements or not sinks or not expected(sinks[0]):
         return None
-    sink, wanted = sinks[0], expected(sinks[0])
+    sink, expected_changes = sinks[0], expected(sinks[0])
     _, schema = declared(sink, "print")
-    names = [one.name for one in schema.columns]
-    keys = [names.index(one) for one in schema.primary_key]
+    names = [column.name for column in schema.columns]
+    keys = [names.index(name) for name in schema.primary_key]
     try:
-        found = run(statements, by_kind.get("SourceTestStep", []), sink)
+        actual = run(statements, by_kind.get("SourceTestStep", []), sink)
     except FlowyarnError as error:
         is_refusal = isinstance(error, SqlError) and "not supported" in str(error)
         return "refused" if is_refusal else "error", str(error).partition("\n")[0]
-    if keys and not any(one.startswith("-U") for one in wanted):
-        found = [one for one in found if not one.startswith("-U")]
-    if Counter(found) == Counter(wanted):
+    if keys and not any(change.startswith("-U") for change in expected_changes):
+        actual = [change for change in actual if not change.startswith("-U")]
+    if Counter(actual) == Counter(expected_changes):
         return "same changes", ""
-    if table_of(found, keys) == table_of(wanted, keys):
+    if table_of(actual, keys) == table_of(expected_changes, keys):
         return "same table", ""
-    return "other result", f"{sorted(found)[:5]}, and Flink's {sorted(wanted)[:5]}"
+    return "other result", f"{sorted(actual)[:5]}, and Flink's {sorted(expected_changes)[:5]}"
 
 
 def main() -> None:
@@ -220,11 +220,11 @@ def main() -> None:
     for program in programs():
         if sys.argv[1:] and program["id"] not in sys.argv[1:]:
             continue
-        found = outcome(program)
-        if found is not None:
-            counts[found[0]] += 1
-            if found[1]:
-                print(f"{program['id']}: {found[0]}: {found[1]}", flush=True)
+        result = outcome(program)
+        if result is not None:
+            counts[result[0]] += 1
+            if result[1]:
+                print(f"{program['id']}: {result[0]}: {result[1]}", flush=True)
     print(f"{counts.total()} programs:", dict(counts.most_common()))
 
 

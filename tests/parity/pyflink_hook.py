@@ -67,7 +67,7 @@ class DataStreamTestSinkFunction(CollectSink):
 
     def get_results(self, is_python_object: bool = False, stringify: bool = True) -> list[Any]:
         if is_python_object:
-            records = [str(one) if stringify else one for one in self.records]
+            records = [str(record) if stringify else record for record in self.records]
         else:
             records = self.strings()
         self.clear()
@@ -117,9 +117,9 @@ class BatchTables(flowyarn.testing.test_case_utils.PyFlinkTestCase):
         return [row.replace(", ", ",") for row in rows]
 
 
-def as_local_time(found: re.Match[str]) -> str:
+def as_local_time(match: re.Match[str]) -> str:
     """Reformat a java.sql.Timestamp string as Java prints a LocalDateTime."""
-    day, minute, second, fraction = found.groups()
+    day, minute, second, fraction = match.groups()
     if int(fraction):
         return f"{day}T{minute}{second}.{fraction:0<3}"
     return f"{day}T{minute}{second.removeprefix(':00')}"
@@ -133,8 +133,8 @@ def results(minor: int) -> list[str]:
     TestSink.sink.clear()
     strings = list((+rows).elements())
     if minor >= 16:
-        strings = [TIMESTAMP.sub(as_local_time, one) for one in strings]
-    return [one[1:-1].replace(", ", ",") if minor < 13 else f"+I{one}" for one in strings]
+        strings = [TIMESTAMP.sub(as_local_time, string) for string in strings]
+    return [string[1:-1].replace(", ", ",") if minor < 13 else f"+I{string}" for string in strings]
 
 
 class Refusing(type):
@@ -160,8 +160,8 @@ def incomplete(name: str) -> types.ModuleType:
     """Return a copy of flowyarn's module in which undefined names resolve to `Missing`."""
     module = types.ModuleType(name)
     try:
-        found = importlib.import_module(name.replace("pyflink", "flowyarn", 1))
-        module.__dict__.update(vars(found))
+        replacement = importlib.import_module(name.replace("pyflink", "flowyarn", 1))
+        module.__dict__.update(vars(replacement))
     except ModuleNotFoundError:
         pass
     module.__dict__["__getattr__"] = lambda name: Missing
@@ -207,8 +207,8 @@ class Finder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
     def __init__(self, root: Path) -> None:
         self.root = root
         version = root / "pyflink" / "version.py"  # if missing, assume a recent version
-        found = version.exists() and re.search(r'"1\.(\d+)\b', version.read_text())
-        minor = int(found[1]) if found else 99
+        match = version.exists() and re.search(r'"1\.(\d+)\b', version.read_text())
+        minor = int(match[1]) if match else 99
         self.modules = only_for_tests(minor)
         if 13 <= minor < 15:  # each test gets a new environment
             case = flowyarn.testing.test_case_utils.PyFlinkStreamTableTestCase
@@ -221,9 +221,9 @@ class Finder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
             file = self.root.joinpath(*name.split("."))
             if "tests" in file.parts or "examples" in file.parts:
                 if file.is_dir():
-                    found = [str(file)]
+                    locations = [str(file)]
                     return importlib.util.spec_from_file_location(
-                        name, file / "__init__.py", submodule_search_locations=found
+                        name, file / "__init__.py", submodule_search_locations=locations
                     )
                 return importlib.util.spec_from_file_location(name, file.with_suffix(".py"))
             if name.startswith(INCOMPLETE):
@@ -282,9 +282,9 @@ def run(module_name: str, pattern: str) -> tuple[int, int, int]:
     """Run a module's tests whose id contains `pattern`. Return (passed, failed, skipped)."""
     suite = unittest.defaultTestLoader.loadTestsFromName(module_name)
     result = TimedResult()
-    unittest.TestSuite(one for one in tests_of(suite) if pattern in one.id()).run(result)
+    unittest.TestSuite(test for test in tests_of(suite) if pattern in test.id()).run(result)
     trouble = result.failures + result.errors
-    failed = [one for one in trouble if not about_java(one[1])]
+    failed = [failure for failure in trouble if not about_java(failure[1])]
     skipped = len(result.skipped) + len(trouble) - len(failed)
     passed = result.testsRun - len(failed) - skipped
     print(f"{module_name}: {passed} passed, {len(failed)} failed, {skipped} skipped", flush=True)
@@ -299,7 +299,7 @@ def main(arguments: Sequence[str]) -> int:
     sys.meta_path.insert(0, Finder(root))
     # PyFlink sets the first variable in its test cases and the second in its workers.
     os.environ.update(_python_worker_execution_mode="process", _PYTHON_WORKER_MEMORY_LIMIT="-1")
-    selected = [one.partition("::") for one in arguments[1:]] or [("", "", "")]
+    selected = [argument.partition("::") for argument in arguments[1:]] or [("", "", "")]
     counts = []
     for package in PACKAGES:
         for file in sorted((root / "pyflink" / package / "tests").glob("test_*.py")):

@@ -30,16 +30,16 @@ class Lookup(AsyncFunction):
 def test_async_lookup_emits_all_results(env, collect, ordered) -> None:
     numbers = env.from_collection(list(range(40)))
     wait = AsyncDataStream.ordered_wait if ordered else AsyncDataStream.unordered_wait
-    found = collect(wait(numbers, Lookup(), LONG, 10, Types.STRING()))
-    assert found == sorted(f"user-{n}" for n in range(40) if n % 7)
+    actual = collect(wait(numbers, Lookup(), LONG, 10, Types.STRING()))
+    assert actual == sorted(f"user-{n}" for n in range(40) if n % 7)
 
 
 @pytest.mark.slow(after=1)
 def test_ordered_wait_preserves_input_order(env) -> None:
     numbers = env.from_collection(list(range(1, 40)))
     stream = AsyncDataStream.ordered_wait(numbers, Lookup(), LONG, 5).set_parallelism(1)
-    with stream.execute_and_collect() as found:
-        assert list(found) == [f"user-{n}" for n in range(1, 40) if n % 7]
+    with stream.execute_and_collect() as results:
+        assert list(results) == [f"user-{n}" for n in range(1, 40) if n % 7]
 
 
 @pytest.mark.slow(after=1)
@@ -77,8 +77,8 @@ def test_failed_invocations_are_retried(env, collect) -> None:
 
     retry = AsyncRetryStrategy.fixed_delay(5, 1, exception_predicate=has_exception_predicate)
     stream = env.from_collection([1, 2])
-    found = collect(AsyncDataStream.ordered_wait_with_retry(stream, Flaky(), LONG, retry))
-    assert found == [(1, 3), (2, 3)]
+    actual = collect(AsyncDataStream.ordered_wait_with_retry(stream, Flaky(), LONG, retry))
+    assert actual == [(1, 3), (2, 3)]
 
 
 def test_async_error_fails_job_with_its_message(env, collect) -> None:

@@ -49,8 +49,8 @@ def test_greedy_looping_pattern_takes_all_consecutive_events_before_the_next_pat
     fails = Pattern.begin("fail").where(is_action("fail")).times_or_more(3).consecutive().greedy()
     pattern = fails.next("login").where(is_action("login"))
     matches = CEP.pattern(actions(env).key_by(lambda event: event[0]), pattern)
-    made = matches.select(lambda match: [event[1] for event in match["fail"]])
-    assert collect(made) == [[2, 4, 6]]
+    selected = matches.select(lambda match: [event[1] for event in match["fail"]])
+    assert collect(selected) == [[2, 4, 6]]
 
 
 def test_timed_out_partial_matches_are_emitted_to_a_side_output(env, collect) -> None:
@@ -64,5 +64,5 @@ def test_timed_out_partial_matches_are_emitted_to_a_side_output(env, collect) ->
 
 def test_non_keyed_stream_is_matched_as_one_sequence(env, collect) -> None:
     pattern = Pattern.begin("buy").where(is_action("buy")).next("other")
-    made = CEP.pattern(actions(env), pattern).select(lambda match: match["other"][0][0])
-    assert collect(made) == ["bob"]
+    selected = CEP.pattern(actions(env), pattern).select(lambda match: match["other"][0][0])
+    assert collect(selected) == ["bob"]

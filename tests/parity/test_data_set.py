@@ -45,7 +45,7 @@ def test_aggregations_on_a_grouped_data_set_return_one_result_per_group(pairs):
 
 @pytest.mark.slow(after=1)
 def test_aggregations_and_distinct_without_group_by_cover_the_whole_data_set(pairs):
-    assert [one[1] for one in pairs.sum(1).collect()] == [8]
+    assert [pair[1] for pair in pairs.sum(1).collect()] == [8]
     assert pairs.aggregate("max", 1).collect()[0][1] == 3
     assert pairs.count() == 4
     assert len(pairs.first(3).collect()) == 3

@@ -75,7 +75,7 @@ class TestWordCount:
     RUNNING = [("be", 1), ("be", 2), ("be", 3), ("to", 1), ("to", 2), ("to", 3)]
 
     def check(self, counts):
-        assert [one for one in counts if one[0] in ("to", "be")] == self.RUNNING
+        assert [count for count in counts if count[0] in ("to", "be")] == self.RUNNING
 
     def test_reduce_with_a_lambda_emits_running_word_counts(self, words, collect):
         by_word = words.key_by(lambda pair: pair[0], Types.STRING())
@@ -121,8 +121,8 @@ class TestWordCount:
 
             return batch.set_column(0, batch.schema.names[0], pc.utf8_upper(batch.column(0)))
 
-        made = collect(words.map_batches(upper, output_type=WORD))
-        assert made.count(("TO", 1)) == 3
+        results = collect(words.map_batches(upper, output_type=WORD))
+        assert results.count(("TO", 1)) == 3
 
 
 class TestRecordByRecord:
@@ -180,8 +180,8 @@ class TestRecordByRecord:
                     context.get_attempt_number(),
                 )
 
-        made = collect(env.from_collection(range(20)).rebalance().map(Where()))
-        assert made == [(True, parallelism, 0)] * 20
+        results = collect(env.from_collection(range(20)).rebalance().map(Where()))
+        assert results == [(True, parallelism, 0)] * 20
 
     @pytest.mark.parametrize(
         ("declared", "value"),
@@ -209,7 +209,7 @@ class TestRecordByRecord:
         self, readings, collect
     ):
         split = readings.split(lambda reading: "high" if reading[2] > 30 else "low")
-        assert [one[0] for one in collect(split.select("high"))] == ["s1", "s2"]
+        assert [reading[0] for reading in collect(split.select("high"))] == ["s1", "s2"]
 
     def test_records_yielded_with_an_output_tag_reach_the_side_output(self, env, collect):
         odd = OutputTag("odd", Types.INT())
@@ -227,16 +227,16 @@ class TestRecordByRecord:
     def test_min_by_emits_the_record_with_the_smallest_value_so_far_per_key(
         self, readings, collect
     ):
-        made = collect(readings.key_by(lambda reading: reading[0]).min_by(2))
-        assert made.count(("s1", 12, 5.0)) == 1
-        assert made.count(("s1", 1, 20.0)) == 2
+        results = collect(readings.key_by(lambda reading: reading[0]).min_by(2))
+        assert results.count(("s1", 12, 5.0)) == 1
+        assert results.count(("s1", 1, 20.0)) == 2
 
     def test_aggregate_method_computes_count_min_and_max_per_key_in_one_call(
         self, env, readings, collect
     ):
         env.set_runtime_mode(RuntimeExecutionMode.BATCH)
-        made = readings.key_by(0).aggregate([("count", None), ("min", 2), ("max", 2)])
-        assert collect(made) == [("s1", 3, 5.0, 31.0), ("s2", 2, 10.0, 35.5)]
+        stream = readings.key_by(0).aggregate([("count", None), ("min", 2), ("max", 2)])
+        assert collect(stream) == [("s1", 3, 5.0, 31.0), ("s2", 2, 10.0, 35.5)]
 
 
 class TestDeclaredTypes:
@@ -261,8 +261,8 @@ class TestDeclaredTypes:
             .map(lambda record: (record.id, round(record.delay, 3)))
         )
         assert collect(late) == [("v18", 18.1), ("v19", 19.1)]
-        said = caplog.text + capfd.readouterr().err
-        assert said.count("records that are not of its declared type") == 1
+        output = caplog.text + capfd.readouterr().err
+        assert output.count("records that are not of its declared type") == 1
 
     def test_number_too_large_for_its_declared_type_passes_through_map_but_fails_in_sum(
         self, env, collect
@@ -299,20 +299,20 @@ class TestPartitioning:
     @pytest.mark.parametrize("method", ["shuffle", "rebalance", "rescale", "global_"])
     def test_repartitioning_loses_no_records(self, env, collect, method):
         numbers = env.from_collection(range(100), Types.INT())
-        made = collect(getattr(numbers, method)().map(lambda n: n))
-        assert sorted(made) == list(range(100))
+        results = collect(getattr(numbers, method)().map(lambda n: n))
+        assert sorted(results) == list(range(100))
 
     def test_broadcast_reaches_all_subtasks(self, env, parallelism, collect):
-        made = collect(env.from_collection([1, 2]).broadcast().map(lambda n: n))
-        assert made == [1] * parallelism + [2] * parallelism
+        results = collect(env.from_collection([1, 2]).broadcast().map(lambda n: n))
+        assert results == [1] * parallelism + [2] * parallelism
 
     def test_key_by_accepts_a_key_selector_instance(self, env, collect):
         class Last(KeySelector):
             def get_key(self, value):
                 return value[-1]
 
-        made = env.from_collection(["xa", "yb", "za"]).key_by(Last()).reduce(lambda a, b: a + b)
-        assert collect(made) == ["xa", "xaza", "yb"]
+        stream = env.from_collection(["xa", "yb", "za"]).key_by(Last()).reduce(lambda a, b: a + b)
+        assert collect(stream) == ["xa", "xaza", "yb"]
 
 
 class TestState:
@@ -349,8 +349,8 @@ class TestState:
                 self.last.update(number)
                 return value, number
 
-        made = env.from_collection("abca").key_by(lambda letter: letter).map(Number())
-        assert collect(made) == [("a", 1), ("a", 2), ("b", 1), ("c", 1)]
+        stream = env.from_collection("abca").key_by(lambda letter: letter).map(Number())
+        assert collect(stream) == [("a", 1), ("a", 2), ("b", 1), ("c", 1)]
 
     def test_event_time_timers_fire_with_their_registered_key_and_timestamp(
         self, readings, collect
@@ -362,8 +362,8 @@ class TestState:
             def on_timer(self, timestamp, ctx):
                 yield ctx.get_current_key(), timestamp, ctx.time_domain().name
 
-        made = collect(readings.key_by(lambda reading: reading[0]).process(After()))
-        assert made == [
+        results = collect(readings.key_by(lambda reading: reading[0]).process(After()))
+        assert results == [
             ("s1", 13500, "EVENT_TIME"),
             ("s1", 2500, "EVENT_TIME"),
             ("s1", 4500, "EVENT_TIME"),
@@ -374,8 +374,11 @@ class TestState:
 
 class TestTwoStreams:
     def test_union_emits_the_records_of_both_streams(self, env, collect):
-        one, two = env.from_collection([1, 2], Types.INT()), env.from_collection([3], Types.INT())
-        assert collect(one.union(two).map(lambda n: n + 1)) == [2, 3, 4]
+        first, second = (
+            env.from_collection([1, 2], Types.INT()),
+            env.from_collection([3], Types.INT()),
+        )
+        assert collect(first.union(second).map(lambda n: n + 1)) == [2, 3, 4]
 
     def test_co_map_and_co_flat_map_functions_handle_each_input_with_its_own_method(
         self, env, collect
@@ -418,8 +421,8 @@ class TestTwoStreams:
                     yield ctx.get_current_key()
 
         left, right = env.from_collection([1, 2, 3]), env.from_collection(["aa", "bbb", "cccc"])
-        made = left.connect(right).key_by(lambda n: n, len).process(Match())
-        assert collect(made) == [2, 3]
+        stream = left.connect(right).key_by(lambda n: n, len).process(Match())
+        assert collect(stream) == [2, 3]
 
     def test_broadcast_process_function_can_access_broadcast_state_from_both_inputs(
         self, env, collect
@@ -434,8 +437,8 @@ class TestTwoStreams:
                 ctx.get_broadcast_state(rules).put(*value)
 
         limits = env.from_collection([("limit", 5)]).broadcast(rules)
-        made = env.from_collection([1, 2]).connect(limits).process(Apply())
-        assert collect(made) == [(1, True), (2, True)]
+        stream = env.from_collection([1, 2]).connect(limits).process(Apply())
+        assert collect(stream) == [(1, True), (2, True)]
 
     def test_window_join_co_group_and_interval_join_match_records_by_key_and_time(
         self, env, collect
@@ -451,8 +454,8 @@ class TestTwoStreams:
         joined = left.join(right).where(0).equal_to(0).window(five).apply(lambda a, b: a[2] + b[2])
         assert collect(joined) == ["l1r1", "l3r2", "l3r3"]
         groups = left.co_group(right).where(0).equal_to(0).window(five)
-        made = groups.apply(lambda a, b: [(len(list(a)), len(list(b)))])
-        assert collect(made) == [(1, 0), (1, 1), (1, 2)]
+        stream = groups.apply(lambda a, b: [(len(list(a)), len(list(b)))])
+        assert collect(stream) == [(1, 0), (1, 1), (1, 2)]
         near = left.key_by(0).interval_join(right.key_by(0))
         pairs = near.between(Time.seconds(0), Time.seconds(1)).process(lambda a, b: a[2] + b[2])
         assert collect(pairs) == ["l1r1", "l3r2"]
@@ -469,14 +472,14 @@ class TestWindows:
         class Mean(ProcessWindowFunction):
             def process(self, key, context, elements):
                 window = context.window()
-                values = [one[2] for one in elements]
+                values = [element[2] for element in elements]
                 yield key, window.start, window.end, sum(values) / len(values)
 
             def clear(self, context):
                 pass
 
-        made = keyed.window(TumblingEventTimeWindows.of(Time.seconds(5))).process(Mean())
-        assert collect(made) == [
+        stream = keyed.window(TumblingEventTimeWindows.of(Time.seconds(5))).process(Mean())
+        assert collect(stream) == [
             ("s1", 0, 5000, 25.5),
             ("s1", 10000, 15000, 5.0),
             ("s2", 0, 5000, 35.5),
@@ -489,10 +492,10 @@ class TestWindows:
                 return [(key, window.start, len(list(inputs)))]
 
         ten_by_five = SlidingEventTimeWindows.of(Time.seconds(10), Time.seconds(5))
-        made = collect(keyed.window(ten_by_five).apply(Size()))
-        assert ("s1", -5000, 2) in made
-        assert ("s1", 0, 2) in made
-        assert ("s1", 5000, 1) in made
+        results = collect(keyed.window(ten_by_five).apply(Size()))
+        assert ("s1", -5000, 2) in results
+        assert ("s1", 0, 2) in results
+        assert ("s1", 5000, 1) in results
 
     def test_session_windows_support_reduce_and_aggregate_functions(self, keyed, collect):
         class Count(AggregateFunction):
@@ -518,20 +521,20 @@ class TestWindows:
     ):
         class Values(WindowFunction):
             def apply(self, key, window, inputs):
-                return [(key, [one[1] for one in inputs])]
+                return [(key, [reading[1] for reading in inputs])]
 
         assert collect(keyed.count_window(2).apply(Values())) == [("s1", [1, 3]), ("s2", [2, 9])]
         every = keyed.window(GlobalWindows.create()).trigger(PurgingTrigger.of(CountTrigger.of(2)))
         assert collect(every.apply(Values())) == [("s1", [1, 3]), ("s2", [2, 9])]
         last = keyed.window(GlobalWindows.create()).trigger(CountTrigger.of(1))
-        made = collect(last.evictor(CountEvictor.of(1)).apply(Values()))
-        assert ("s1", [12]) in made
-        assert all(len(values) == 1 for _, values in made)
+        results = collect(last.evictor(CountEvictor.of(1)).apply(Values()))
+        assert ("s1", [12]) in results
+        assert all(len(values) == 1 for _, values in results)
 
     def test_sum_over_non_keyed_windows_adds_up_the_records_of_all_keys(self, readings, collect):
         five = TumblingEventTimeWindows.of(Time.seconds(5))
-        made = collect(readings.window_all(five).sum(2))
-        assert sorted(one[2] for one in made) == [5.0, 10.0, 86.5]
+        results = collect(readings.window_all(five).sum(2))
+        assert sorted(result[2] for result in results) == [5.0, 10.0, 86.5]
 
 
 class TestSourcesAndSinks:

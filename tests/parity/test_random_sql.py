@@ -9,7 +9,7 @@ from flowyarn.table.plan.aggregates import GroupAggregate
 from flowyarn.table.plan.ordering import Rank
 from flowyarn.table.plan.relations import Relation
 from tests.support.sql.dimensions import DIMENSIONS, planted_difference
-from tests.support.sql.planted import found
+from tests.support.sql.planted import detect_bug
 from tests.support.sql.trials import Trial, Wanted, judged
 
 pytestmark = pytest.mark.integration
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 @pytest.mark.extended(except_every=3)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
-    ("seed", "wanted"),
+    ("seed", "options"),
     [
         (1, Wanted(queries=25, proven=True, parallelism=2, rows=60)),
         (2, Wanted(queries=25, accepts="UPSERTS", parallelism=3)),
@@ -28,11 +28,13 @@ pytestmark = pytest.mark.integration
     ],
     ids=["proven", "upserts", "batch", "failure", "savepoint"],
 )
-def test_results_of_randomly_generated_queries_match_duckdb(seed: int, wanted: Wanted) -> None:
-    trial = Trial(seed, wanted)
+def test_results_of_randomly_generated_queries_match_duckdb(seed: int, options: Wanted) -> None:
+    trial = Trial(seed, options)
     verdicts = list(judged(trial, [*trial.asked()]))
     problems = {
-        verdict: [f"{asked.query.sql.sql()}\n  {why}" for asked, v, why in verdicts if v == verdict]
+        verdict: [
+            f"{case.query.sql.sql()}\n  {reason}" for case, v, reason in verdicts if v == verdict
+        ]
         for verdict in ("wrong", "refused")
     }
     assert problems["wrong"] == []
@@ -44,7 +46,7 @@ def test_results_of_randomly_generated_queries_match_duckdb(seed: int, wanted: W
 def test_random_queries_detect_a_plan_node_that_declares_wrong_ordering_or_unique_keys(
     relation: type[Relation], entry: str
 ) -> None:
-    assert entry in found(relation, entry, queries=30)
+    assert entry in detect_bug(relation, entry, queries=30)
 
 
 @pytest.mark.slow(after=1)

@@ -125,11 +125,11 @@ def readings() -> list[tuple[Any, ...]]:
 
 def session(settings: EnvironmentSettings) -> TableEnvironment:
     """Return a table environment with the views `t` and `s`."""
-    found = TableEnvironment.create(settings)
-    found.create_temporary_view("t", found.from_elements(readings(), DataTypes.ROW(COLUMNS)))
+    tables = TableEnvironment.create(settings)
+    tables.create_temporary_view("t", tables.from_elements(readings(), DataTypes.ROW(COLUMNS)))
     columns = DataTypes.ROW([COLUMNS[1], DataTypes.FIELD("w", DataTypes.INT()), COLUMNS[0]])
-    found.create_temporary_view("s", found.from_elements(SIZES, columns))
-    return found
+    tables.create_temporary_view("s", tables.from_elements(SIZES, columns))
+    return tables
 
 
 @pytest.fixture(scope="module")
@@ -139,12 +139,12 @@ def tables() -> TableEnvironment:
 
 @pytest.fixture(scope="module")
 def duck() -> Iterator[duckdb.DuckDBPyConnection]:
-    with duckdb.connect() as found:
-        found.execute("CREATE TABLE t (id INT, k VARCHAR, v INT, d DOUBLE, ts TIMESTAMP)")
-        found.executemany("INSERT INTO t VALUES (?, ?, ?, ?, ?)", readings())
-        found.execute("CREATE TABLE s (k VARCHAR, w INT, id INT)")
-        found.executemany("INSERT INTO s VALUES (?, ?, ?)", SIZES)
-        yield found
+    with duckdb.connect() as connection:
+        connection.execute("CREATE TABLE t (id INT, k VARCHAR, v INT, d DOUBLE, ts TIMESTAMP)")
+        connection.executemany("INSERT INTO t VALUES (?, ?, ?, ?, ?)", readings())
+        connection.execute("CREATE TABLE s (k VARCHAR, w INT, id INT)")
+        connection.executemany("INSERT INTO s VALUES (?, ?, ?)", SIZES)
+        yield connection
 
 
 def test_over_window_functions_match_duckdb(
@@ -152,10 +152,10 @@ def test_over_window_functions_match_duckdb(
 ) -> None:
     # Use a single query, because one job per function would take a minute.
     query = f"SELECT id, {', '.join(CALLS)} FROM t"
-    found = sorted([tuple(row) for row in tables.execute_sql(query).collect()])
+    actual = sorted([tuple(row) for row in tables.execute_sql(query).collect()])
     expected = sorted(duck.execute(query).fetchall())
     for number, call in enumerate(["id", *CALLS]):
-        assert [row[number] for row in found] == [row[number] for row in expected], call
+        assert [row[number] for row in actual] == [row[number] for row in expected], call
 
 
 @pytest.mark.extended(except_every=2)
@@ -163,8 +163,8 @@ def test_over_window_functions_match_duckdb(
 def test_batch_queries_match_duckdb(
     query: str, tables: TableEnvironment, duck: duckdb.DuckDBPyConnection
 ) -> None:
-    found = sorted([tuple(row) for row in tables.execute_sql(query).collect()], key=repr)
-    assert found == sorted(duck.execute(query).fetchall(), key=repr)
+    actual = sorted([tuple(row) for row in tables.execute_sql(query).collect()], key=repr)
+    assert actual == sorted(duck.execute(query).fetchall(), key=repr)
 
 
 def test_joined_subqueries_match_duckdb_in_streaming_mode(duck: duckdb.DuckDBPyConnection) -> None:

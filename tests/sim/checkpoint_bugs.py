@@ -121,14 +121,16 @@ def job_ends_when_first_task_reaches_end_of_data(
     original: Any, self: JobCheckpoints, at_ms: int
 ) -> Any:
     if self._ended:
-        self._ended.update(one.current.attempt.id for one in self._executions.subtasks())
+        self._ended.update(subtask.current.attempt.id for subtask in self._executions.subtasks())
     return original(self, at_ms)
 
 
 @plant(job_checkpoints, "_to_tasks", CHECKPOINT_BUGS)
 def dead_tasks_receive_checkpoint_messages(original: Any, subtasks: Any, make: Any) -> Any:
     subtasks = list(subtasks)
-    dead = [one.current for one in subtasks if one.current.state is ExecutionState.FAILED]
+    dead = [
+        subtask.current for subtask in subtasks if subtask.current.state is ExecutionState.FAILED
+    ]
     for execution in dead:
         execution.state = ExecutionState.RUNNING
     messages = original(subtasks, make)
@@ -165,7 +167,7 @@ def savepoint_request_is_unanswered_when_job_fails(
 
 @plant(JobMaster, "_change_parallelism", CHECKPOINT_BUGS)
 def job_ends_instead_of_rescaling(
-    original: Any, self: JobMaster, wish: Savepoint, at_ms: int
+    original: Any, self: JobMaster, savepoint: Savepoint, at_ms: int
 ) -> None:
     assert self.checkpoints is not None
     self._commands += self.checkpoints.close_tasks()

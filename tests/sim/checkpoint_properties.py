@@ -47,7 +47,7 @@ class Record:
     removed: set[bytes] = field(default_factory=set)
     committed: set[bytes] = field(default_factory=set)
     closed: bool = False
-    kept: bool = False
+    retained: bool = False
 
 
 class CheckpointProperties:
@@ -57,7 +57,7 @@ class CheckpointProperties:
         self.world = world
         self.records = {job_id: Record() for job_id in world.storages}
         #: The IDs of unanswered savepoint requests, and the jobs stopping with a savepoint.
-        self.asked: set[str] = set()
+        self.pending_requests: set[str] = set()
         self.stopped: set[str] = set()
         #: The job ID, connection and allocation ID of each deployed attempt.
         self.deployed: dict[str, tuple[str, int, str]] = {}
@@ -124,7 +124,7 @@ class CheckpointProperties:
                 )
                 record.pending = record.newest_id = checkpoint_id
             case sm.CloseStorage():
-                record.closed, record.kept = True, action.keep
+                record.closed, record.retained = True, action.keep
                 self.closes_storage(job_id, action)
 
     def answered(self, job_id: str, answer: SavepointEnded) -> None:
@@ -132,8 +132,8 @@ class CheckpointProperties:
         job.
         """
         savepoint = answer.savepoint
-        require(savepoint.request_id in self.asked, f"{savepoint} was answered twice")
-        self.asked.remove(savepoint.request_id)
+        require(savepoint.request_id in self.pending_requests, f"{savepoint} was answered twice")
+        self.pending_requests.remove(savepoint.request_id)
         if answer.failure:
             return
         if savepoint.stop and not savepoint.parallelism:
@@ -141,14 +141,14 @@ class CheckpointProperties:
         if savepoint.cancel:
             self.world.cancel_asked.setdefault(job_id, self.world.now)
         if savepoint.parallelism:
-            widths = {one.parallelism for one in self.world.jobs[job_id].graph.vertices}
+            widths = {vertex.parallelism for vertex in self.world.jobs[job_id].graph.vertices}
             require(widths == {savepoint.parallelism}, f"job {job_id} has parallelisms {widths}")
 
     def closes_storage(self, job_id: str, action: sm.CloseStorage) -> None:
         """Check that checkpoints are retained as configured and that no results are lost."""
         settings, status = self.world.jobs[job_id].checkpoints, self.status(job_id)
         assert settings is not None
-        wanted = {
+        retaining_statuses = {
             ExternalizedCheckpointRetention.NO_EXTERNALIZED_CHECKPOINTS: (),
             ExternalizedCheckpointRetention.DELETE_ON_CANCELLATION: (JobStatus.FAILED,),
             ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION: (
@@ -156,9 +156,10 @@ class CheckpointProperties:
                 JobStatus.CANCELED,
             ),
         }[settings.retention]
-        kept = status is JobStatus.SUSPENDED or status in wanted
+        should_retain = status is JobStatus.SUSPENDED or status in retaining_statuses
         require(
-            action.keep is kept, f"wrong checkpoint retention for a {status.name} job: {action}"
+            action.keep is should_retain,
+            f"wrong checkpoint retention for a {status.name} job: {action}",
         )
         record = self.records[job_id]
         lost = record.due - record.committed
@@ -195,9 +196,9 @@ class CheckpointProperties:
         kind = message.message.WhichOneof("message")
         if kind not in ("trigger_checkpoint", "notify_checkpoint", "end_sources", "close_tasks"):
             return
-        told = getattr(message.message, kind)
-        require(bool(told.attempt_ids), f"{kind} addresses no tasks")
-        for attempt_id in told.attempt_ids:
+        notification = getattr(message.message, kind)
+        require(bool(notification.attempt_ids), f"{kind} addresses no tasks")
+        for attempt_id in notification.attempt_ids:
             job_id, *where = self.deployed[attempt_id]
             require(
                 where == [connection, message.allocation_id], f"{kind} was sent to the wrong slot"
@@ -206,7 +207,7 @@ class CheckpointProperties:
         if kind == "close_tasks":
             self.closing(job_id)
         elif kind == "notify_checkpoint":
-            self.notifying(job_id, told)
+            self.notifying(job_id, notification)
 
     def notifying(self, job_id: str, notice: pb.NotifyCheckpoint) -> None:
         """Check that a checkpoint is reported as complete only if it was published."""
@@ -225,9 +226,10 @@ class CheckpointProperties:
         if job_id in self.stopped:
             for attempt in world.properties.current(job_id):
                 task = world.tasks[attempt.id]
-                held = task.checkpoints is not None and task.checkpoints.held_by is not None
+                is_blocked = task.checkpoints is not None and task.checkpoints.held_by is not None
                 require(
-                    held or task.through, f"{attempt.id} kept processing after the stop savepoint"
+                    is_blocked or task.through,
+                    f"{attempt.id} kept processing after the stop savepoint",
                 )
             return
         for attempt in world.properties.current(job_id):
@@ -236,8 +238,12 @@ class CheckpointProperties:
             )
         if self.commits(job_id):
             last = world.storages[job_id].newest
-            parts = [subtask for one in last.operators for subtask in one.subtasks] if last else []
-            ended = bool(parts) and all(one.ended for one in parts)
+            parts = (
+                [subtask for operator in last.operators for subtask in operator.subtasks]
+                if last
+                else []
+            )
+            ended = bool(parts) and all(part.ended for part in parts)
             require(ended, f"job {job_id} ended without a final checkpoint")
 
     def commits(self, job_id: str) -> bool:
@@ -249,10 +255,10 @@ class CheckpointProperties:
         """Record a result that a sink has prepared for commit."""
         self.records[job_id].prepared.setdefault(operator_id, set()).add(result)
 
-    def cleaned_up(self, job_id: str, operator_id: str, known: set[bytes]) -> None:
-        """Record the removal of a sink's uncommitted results, except for those in `known`."""
+    def cleaned_up(self, job_id: str, operator_id: str, referenced: set[bytes]) -> None:
+        """Record the removal of a sink's uncommitted results, except for those in `referenced`."""
         record = self.records[job_id]
-        removed = record.prepared.get(operator_id, set()) - known - record.committed
+        removed = record.prepared.get(operator_id, set()) - referenced - record.committed
         record.removed |= removed
 
     def committed(self, job_id: str, result: bytes) -> None:
@@ -274,24 +280,29 @@ class CheckpointProperties:
 
     def at_the_end(self) -> None:
         """Check the final state of all savepoint requests, storages and results."""
-        require(not self.asked, f"savepoint requests were never answered: {self.asked}")
+        require(
+            not self.pending_requests,
+            f"savepoint requests were never answered: {self.pending_requests}",
+        )
         for job_id, record in self.records.items():
             require(record.closed, f"the storage of job {job_id} is still open")
             storage = self.world.storages[job_id]
-            kept = [*storage.published.values(), *storage.savepoints.values()]
-            operators = [operator for checkpoint in kept for operator in checkpoint.operators]
-            held = set(results_of(operators))
-            held.update(one for it in operators for one in it.coordinator.split())
-            lacks = held & record.removed
+            checkpoints = [*storage.published.values(), *storage.savepoints.values()]
+            operators = [
+                operator for checkpoint in checkpoints for operator in checkpoint.operators
+            ]
+            results = set(results_of(operators))
+            results.update(result for it in operators for result in it.coordinator.split())
+            lacks = results & record.removed
             require(not lacks, f"a checkpoint of job {job_id} refers to removed results: {lacks}")
             newest = storage.published.get(max(storage.published, default=0))
-            if newest is not None and not record.kept:
+            if newest is not None and not record.retained:
                 left = newest.checkpoint_id not in storage.committed and self.commits(job_id)
                 require(
                     left or storage.unfinished,
                     f"an unneeded checkpoint of job {job_id} was retained",
                 )
-            lost = record.due - record.committed - held
+            lost = record.due - record.committed - results
             require(not lost, f"{lost} are neither committed nor in a retained checkpoint")
             master = self.world.plane.dispatcher.job(job_id)
             assert master is not None

@@ -32,13 +32,16 @@ class Coordinators:
         #: The results that still have to be committed, by operator.
         self._open: dict[str, list[bytes]] = {}
         #: The results in the latest completed checkpoint known to this process, by operator.
-        self._known: dict[str, list[bytes]] = {}
+        self._referenced: dict[str, list[bytes]] = {}
         self._busy_until_ms = world.now + rng.randrange(1, 500)
         for spec in start.coordinators:
             self._open[spec.operator_id] = []
             if start.recover:
-                known = self._known[spec.operator_id] = [*spec.restore.split(), *spec.committables]
-                self._commit(spec.operator_id, [] if start.committed else known)
+                referenced = self._referenced[spec.operator_id] = [
+                    *spec.restore.split(),
+                    *spec.committables,
+                ]
+                self._commit(spec.operator_id, [] if start.committed else referenced)
                 self._then(self._clean_up, spec.operator_id)
         self._then(self._started)
         if rng.random() < 0.1:
@@ -60,9 +63,9 @@ class Coordinators:
                 for operator_id in cut.operator_ids:
                     world.later(world.rng.randrange(50), self._cut, cut.checkpoint_id, operator_id)
             case "commit":
-                for one in message.commit.operators:
-                    self._known[one.operator_id] = list(one.committables)
-                    self._commit(one.operator_id, one.committables)
+                for operator in message.commit.operators:
+                    self._referenced[operator.operator_id] = list(operator.committables)
+                    self._commit(operator.operator_id, operator.committables)
                 committed = pb.Committed(checkpoint_id=message.commit.checkpoint_id)
                 self._then(self._say, pb.FromSlot(committed=committed))
 
@@ -72,7 +75,7 @@ class Coordinators:
             self.state = "stopped"
             return
         self.state, world = "draining", self.world
-        for operator_id in self._known:
+        for operator_id in self._referenced:
             self._then(self._clean_up, operator_id)
         self._then(self._drained)
         if command.cancelled:
@@ -123,8 +126,8 @@ class Coordinators:
         self.world.checkpoint_properties.committed(self.job_id, result)
 
     def _clean_up(self, operator_id: str) -> None:
-        known = set(self._known[operator_id])
-        self.world.checkpoint_properties.cleaned_up(self.job_id, operator_id, known)
+        referenced = set(self._referenced[operator_id])
+        self.world.checkpoint_properties.cleaned_up(self.job_id, operator_id, referenced)
 
     def _drained(self) -> None:
         self.state = "drained"
@@ -134,9 +137,9 @@ class Coordinators:
         if self.world.faulty():
             self._fail("enumerator")
 
-    def _fail(self, why: str) -> None:
+    def _fail(self, cause: str) -> None:
         if self.alive:
             self.state = "failed"
-            reason = pb.Failure(error_class="KeyError", message=f"{why} of {self.job_id}")
+            reason = pb.Failure(error_class="KeyError", message=f"{cause} of {self.job_id}")
             self.world.cause(self.job_id, reason)
             self.world.post(cp.CoordinatorsEnded(self.job_id, reason, self.world.now))

@@ -76,9 +76,9 @@ class FailoverWorld(World):
             self.later(self.rng.randrange(NOTICED_MS), connection.notice_below)
         self.properties.ready.clear()
         self.properties.restarts.clear()
-        self.checkpoint_properties.asked.clear()
+        self.checkpoint_properties.pending_requests.clear()
         self.post(cp.Begin(self.now))
-        for master in sorted(masters, key=lambda one: self.properties.ended.get(one.job_id, 1e9)):
+        for master in sorted(masters, key=lambda job: self.properties.ended.get(job.job_id, 1e9)):
             self.recover(master)
 
     def recover(self, master: JobMaster) -> None:
@@ -97,9 +97,9 @@ class FailoverWorld(World):
         """Reset the checkers for a recovered job, and repeat a pending cancellation request."""
         self.closing.pop(job_id, None)
         self.properties.ended.pop(job_id, None)
-        self.properties.shown.discard(job_id)
+        self.properties.exposed_jobs.discard(job_id)
         if collects:
-            self.properties.shown.add(job_id)  # The job must not restart.
+            self.properties.exposed_jobs.add(job_id)  # The job must not restart.
             self.cause(job_id, failure("JobManagerLost", LOST_RESULTS))
         record = self.checkpoint_properties.records.get(job_id)
         if record is not None:

@@ -79,9 +79,9 @@ class Framework:
         if container.over or (container.released and rng.random() < 0.8):
             return  # Otherwise, the allocation was already in progress.
         container.host = rng.choice(HOSTS)
-        said = working.WorkerAllocated
+        event_type = working.WorkerAllocated
         told_ms = rng.randrange(1, 1_000)  # The driver polls periodically.
-        world.later(told_ms, self.report_allocation, container, said)
+        world.later(told_ms, self.report_allocation, container, event_type)
         young = world.faulty() and not self.calm
         if young and (container.host == self.broken_host or rng.random() < 0.1):
             world.later(rng.randrange(1, 2_000), self.end, container, "exit code 1")
@@ -92,10 +92,12 @@ class Framework:
         else:
             world.later(rng.randrange(1, 1_500), self.start, container)
 
-    def report_allocation(self, container: Container, said: type[working.WorkerAllocated]) -> None:
+    def report_allocation(
+        self, container: Container, event_type: type[working.WorkerAllocated]
+    ) -> None:
         """Report an allocated container to the JobManager."""
         if not (container.over or container.released):
-            event = said(container.worker_id, container.host, self.world.now)
+            event = event_type(container.worker_id, container.host, self.world.now)
             self.world.post(event)
 
     def start(self, container: Container) -> None:

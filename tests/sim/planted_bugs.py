@@ -98,7 +98,7 @@ def without(name: str, owner: Any, method: str, kind: type) -> None:
     PLANTED_BUGS[name] = (
         owner,
         method,
-        lambda *args: [one for one in original(*args) if not isinstance(one, kind)],
+        lambda *args: [command for command in original(*args) if not isinstance(command, kind)],
     )
 
 
@@ -274,8 +274,8 @@ def freed_slot_is_offered_after_late_allocation(
 @plant(ResourceManager, "_ended")
 def slot_start_failure_is_ignored(original: Any, self: ResourceManager, event: Any) -> Any:
     manager = self.task_managers.get(event.resource_id)
-    known = manager.allocations.get(event.allocation_id) if manager else None
-    starting = known is not None and known.state is AllocationState.ALLOCATING
+    allocation = manager.allocations.get(event.allocation_id) if manager else None
+    starting = allocation is not None and allocation.state is AllocationState.ALLOCATING
     return [] if starting else original(self, event)
 
 
@@ -323,10 +323,12 @@ def job_finishes_before_coordinators(original: Any, self: JobMaster, at_ms: int)
 
 
 @plant(JobMaster, "_run")
-def tasks_restart_without_coordinators(original: Any, self: JobMaster, *given: Any) -> None:
-    original(self, *given)
+def tasks_restart_without_coordinators(original: Any, self: JobMaster, *args: Any) -> None:
+    original(self, *args)
     if self.restarts:
-        self._commands = [one for one in self._commands if not isinstance(one, StartCoordinators)]
+        self._commands = [
+            command for command in self._commands if not isinstance(command, StartCoordinators)
+        ]
 
 
 @plant(JobMaster, "_coordinators_ended")
@@ -341,9 +343,9 @@ def coordinator_failure_is_not_recovered(
 
 
 @plant(JobMaster, "_failed")
-def restart_duplicates_collected_results(original: Any, self: JobMaster, *given: Any) -> None:
+def restart_duplicates_collected_results(original: Any, self: JobMaster, *args: Any) -> None:
     self._collected = False
-    original(self, *given)
+    original(self, *args)
 
 
 answer("coordinators_of_previous_run_are_not_stopped", JobCoordinators, "end", [])
@@ -381,11 +383,11 @@ def messages_for_another_leader_are_accepted(
 
 @plant(cp.ControlPlane, "_lost")
 def closing_old_connection_drops_new_connection(
-    original: Any, self: cp.ControlPlane, resource_id: str, why: str
+    original: Any, self: cp.ControlPlane, resource_id: str, reason: str
 ) -> None:
     connection = self._connection_of[resource_id]
-    original(self, resource_id, why)
-    if why == "it connected again":
+    original(self, resource_id, reason)
+    if reason == "it connected again":
         self._resource_on[connection] = resource_id
 
 

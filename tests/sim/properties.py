@@ -56,7 +56,7 @@ class Properties:
         self.restarts: Counter[str] = Counter()
         self.refusals: Counter[str] = Counter()
         #: The jobs that have already exposed results, which a restart would duplicate.
-        self.shown: set[str] = set()
+        self.exposed_jobs: set[str] = set()
         self.workers = WorkerProperties(world)
 
     # ----------------------------------------------------------------------- checks during the run
@@ -121,13 +121,13 @@ class Properties:
                 self.freed[command.connection, allocation_id] += 1
             case jm.StopCoordinators(job_id, drain=True):
                 if not self.world.takes_checkpoints(job_id):
-                    self.shown.add(job_id)
+                    self.exposed_jobs.add(job_id)
             case jm.StartCoordinators():
                 self.coordinators_start(command.job_id)
             case jm.ToCoordinators():
                 self.to_coordinators(command)
             case jm.Collected() if not self.world.takes_checkpoints(command.job_id):
-                self.shown.add(command.job_id)
+                self.exposed_jobs.add(command.job_id)
                 self.accepted(command.event)
             case cp.TaskManagerLost():
                 self.manager_lost(command)
@@ -139,8 +139,15 @@ class Properties:
                 self.workers.registered(self.world.connections[command.connection].manager)
             case cp.Disconnect():
                 expected = any(
-                    why in command.reason
-                    for why in ("silent", "again", "asked for", "idle for", "exit code", "refused")
+                    phrase in command.reason
+                    for phrase in (
+                        "silent",
+                        "again",
+                        "asked for",
+                        "idle for",
+                        "exit code",
+                        "refused",
+                    )
                 )
                 require(
                     expected or not self.world.connections[command.connection].open_above,
@@ -150,7 +157,9 @@ class Properties:
     def status_changed(self, command: jm.StatusChanged) -> None:
         job_id = command.job_id
         if command.status is JobStatus.RESTARTING:
-            require(job_id not in self.shown, f"job {job_id} restarted after exposing results")
+            require(
+                job_id not in self.exposed_jobs, f"job {job_id} restarted after exposing results"
+            )
         history = self.statuses.setdefault(job_id, [])
         history.append(command.status)
         master = self.world.plane.dispatcher.job(job_id)
@@ -239,7 +248,9 @@ class Properties:
 
     def current(self, job_id: str) -> list[pb.ExecutionAttempt]:
         """Return the latest attempt of each of a job's current subtasks."""
-        widths = {one.id: one.parallelism for one in self.world.jobs[job_id].graph.vertices}
+        widths = {
+            vertex.id: vertex.parallelism for vertex in self.world.jobs[job_id].graph.vertices
+        }
         return [
             attempt
             for (job, vertex_id, index), attempt in self.latest.items()
@@ -269,7 +280,7 @@ class Properties:
             earlier in ("", "stopped", "failed"),
             f"previous coordinators of job {job_id} are still {earlier}",
         )
-        self.ready = {known for known in self.ready if known[0] != job_id}
+        self.ready = {entry for entry in self.ready if entry[0] != job_id}
 
     def to_coordinators(self, command: jm.ToCoordinators) -> None:
         """Check that coordinators receive messages about only one attempt per subtask at a time."""
@@ -285,7 +296,7 @@ class Properties:
             return
         news = message.subtask_ready if kind == "subtask_ready" else message.subtask_failed
         key = (job_id, news.operator_id, news.subtask_index, news.attempt_number)
-        others = [known for known in self.ready if known[:3] == key[:3]]
+        others = [entry for entry in self.ready if entry[:3] == key[:3]]
         if kind == "subtask_ready":
             require(not others, f"{key} was reported ready while {others} is still ready")
             self.ready.add(key)
@@ -317,15 +328,17 @@ class Properties:
             if task.subtask[2] == event.subtask_index
             for operator in task.deployment.vertex.operators
         ]
-        known = (event.operator_id, event.attempt_number) in expected
-        require(known, f"{slot.slot_id} received an event for an attempt that it does not host")
+        is_expected = (event.operator_id, event.attempt_number) in expected
+        require(
+            is_expected, f"{slot.slot_id} received an event for an attempt that it does not host"
+        )
 
     def manager_lost(self, command: cp.TaskManagerLost) -> None:
         """Check that a TaskManager is declared lost for a valid reason."""
-        name, why = command.resource_id, command.reason.message
-        require(name in why, "the reason does not name the TaskManager")
+        name, reason = command.resource_id, command.reason.message
+        require(name in reason, "the reason does not name the TaskManager")
         manager = next(m for m in reversed(self.world.managers) if m.name == name)
-        if "silent" in why and manager.alive:
+        if "silent" in reason and manager.alive:
             stalled = [c for c in self.world.connections.values() if c.manager is manager]
             require(
                 any(c.stalled_until > 0 for c in stalled),
@@ -363,11 +376,11 @@ class Properties:
         status = master.status
         require(status.is_terminal_state(), f"job {job_id} is stuck in {status.name}")
         require(job_id in self.ended, f"job {job_id} is {status.name}, but never emitted JobEnded")
-        asked = world.cancel_asked.get(job_id)
+        requested_at = world.cancel_asked.get(job_id)
         if status in (JobStatus.CANCELED, JobStatus.SUSPENDED):
-            require(asked is not None, f"job {job_id} is {status.name} without a request")
-        if asked is not None and self.ended[job_id] > asked:
-            took = self.ended[job_id] - asked
+            require(requested_at is not None, f"job {job_id} is {status.name} without a request")
+        if requested_at is not None and self.ended[job_id] > requested_at:
+            took = self.ended[job_id] - requested_at
             require(took <= CANCEL_MS_MAX, f"canceling job {job_id} took {took} ms")
         if status is JobStatus.FINISHED:
             self.complete_wiring(job_id)
@@ -391,7 +404,7 @@ class Properties:
             return
         strategy = self.world.jobs[job_id].strategy_name
         refused = job_id in self.world.storages and self.world.storages[job_id].refused
-        may_restart = strategy == "exponential" and job_id not in self.shown and not refused
+        may_restart = strategy == "exponential" and job_id not in self.exposed_jobs and not refused
         require(not may_restart, f"job {job_id} is FAILED despite unlimited restarts")
         causes = self.world.causes.get(job_id, [])
         require(
@@ -406,7 +419,9 @@ class Properties:
             )
             # (What made it go back to its former parallelism did not make it fail.)
             failures = [
-                one for one in master.failures.history if one not in master.failures.restart_causes
+                failure
+                for failure in master.failures.history
+                if failure not in master.failures.restart_causes
             ]
             history = [record.failure.message for record in failures]
             primary = [r for r in failures if r.failure.error_class != "ClusterError"]
@@ -437,8 +452,8 @@ class WorkerProperties:
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.gone: set[str] = set()
-        self.known: set[str] = set()
+        self.released_workers: set[str] = set()
+        self.worker_ids: set[str] = set()
         self.failed_ms: list[int] = []
 
     @property
@@ -456,8 +471,8 @@ class WorkerProperties:
         soon.
         """
         world, settings = self.world, self.core.settings
-        require(command.worker_id not in self.known, "a worker ID was used twice")
-        self.known.add(command.worker_id)
+        require(command.worker_id not in self.worker_ids, "a worker ID was used twice")
+        self.worker_ids.add(command.worker_id)
         registered = len(world.plane.resources.task_managers)
         missing = -(-world.plane.resources.missing_slots() // settings.slots)
         needed = max(missing, settings.minimum - registered)
@@ -479,8 +494,8 @@ class WorkerProperties:
 
     def released(self, command: working.ReleaseWorker) -> None:
         """Check that a released worker is not in use and that the minimum is maintained."""
-        require(command.worker_id not in self.gone, "a worker was released twice")
-        self.gone.add(command.worker_id)
+        require(command.worker_id not in self.released_workers, "a worker was released twice")
+        self.released_workers.add(command.worker_id)
         plane = self.world.plane
         require(
             command.worker_id not in plane.resources.task_managers,
@@ -500,14 +515,14 @@ class WorkerProperties:
     def all_workers_are_tracked(self) -> None:
         """Check that every requested worker is still tracked, or was released or has exited."""
         if self.world.framework is not None:
-            untracked = self.known - self.gone - self.core.workers.keys()
+            untracked = self.worker_ids - self.released_workers - self.core.workers.keys()
             require(not untracked, f"requested workers are no longer tracked: {untracked}")
 
     def registered(self, manager: TaskManager) -> None:
         """Check that a registering TaskManager has not been released and has not exited."""
         if self.world.framework is not None:
             require(
-                manager.name not in self.gone,
+                manager.name not in self.released_workers,
                 f"{manager.name} registered after it was released or exited",
             )
 
@@ -516,7 +531,7 @@ class WorkerProperties:
         worker = self.core.workers.get(worker_id)
         if worker is not None and worker.state is not WorkerState.REGISTERED:
             self.failed_ms.append(self.world.now)
-        self.gone.add(worker_id)
+        self.released_workers.add(worker_id)
 
     def slot_request_failed(self, job_id: str) -> None:
         """Check that with a reliable framework, a job lacks slots only if a slot limit is set."""

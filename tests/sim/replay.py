@@ -11,16 +11,16 @@ from flowyarn_engine.jobmanager.control import control_plane as cp
 from tests.sim.simulation import World
 
 
-def show(what: object) -> str:
+def show(item: object) -> str:
     """Format an event or command as one line of at most 400 characters."""
-    message = getattr(what, "message", None)
+    message = getattr(item, "message", None)
     if message is not None and "message" in message.DESCRIPTOR.oneofs_by_name:
         kind = message.WhichOneof("message")
         text = f"{kind}: {getattr(message, kind)}"
     else:
-        text = str(what)
-    connection = getattr(what, "connection", "")
-    return f"{type(what).__name__} {connection} {' '.join(text.split())}"[:400]
+        text = str(item)
+    connection = getattr(item, "connection", "")
+    return f"{type(item).__name__} {connection} {' '.join(text.split())}"[:400]
 
 
 def replay(seed: int, only: str) -> None:
@@ -28,8 +28,8 @@ def replay(seed: int, only: str) -> None:
     world = World(seed)
     before, saw = world.properties.before, world.properties.saw
 
-    def trace(mark: str, what: object) -> None:
-        line = f"{world.now:>7} {mark} {show(what)}"
+    def trace(mark: str, item: object) -> None:
+        line = f"{world.now:>7} {mark} {show(item)}"
         if only in line and "heartbeat" not in line:
             print(line)
 

@@ -191,8 +191,8 @@ class World:
             self.later(job.submit_ms, self.submit, job)
             if job.cancel_ms is not None:
                 self.later(job.cancel_ms, self.ask_cancel, job)
-            for at_ms, wish in job.desired_state:
-                self.later(at_ms, self.request_savepoint, job, wish)
+            for at_ms, savepoint in job.desired_state:
+                self.later(at_ms, self.request_savepoint, job, savepoint)
         self.later(self.rng.randrange(1, 3_000), self.misfortune)
         # Simulated jobs are small, so half of the runs force the batched deployment that large jobs
         # use.
@@ -238,8 +238,8 @@ class World:
     def ask_cancel(self, job: Job) -> None:
         self.cancel_asked.setdefault(job.id, self.now)
         if job.is_suspended:
-            why = pb.Failure(error_class="JobSuspended", message="the cluster is shutting down")
-            self.post(cp.SuspendJob(job.id, why, self.now))
+            reason = pb.Failure(error_class="JobSuspended", message="the cluster is shutting down")
+            self.post(cp.SuspendJob(job.id, reason, self.now))
         else:
             self.post(cp.CancelJob(job.id, self.now))
 
@@ -251,7 +251,7 @@ class World:
         if not master.executions.all_in(ExecutionState.RUNNING) and self.rng.random() < 0.9:
             self.later(300, self.request_savepoint, job, savepoint)
         else:
-            self.checkpoint_properties.asked.add(savepoint.request_id)
+            self.checkpoint_properties.pending_requests.add(savepoint.request_id)
             self.post(cp.RequestSavepoint(job.id, savepoint, self.now))
 
     def misfortune(self) -> None:
@@ -265,7 +265,7 @@ class World:
         manager = self.rng.choice(alive)
         connection = manager.connection
         fate = self.rng.choice(("slot", "slot", "crash", "vanish", "break", "stall", "deposed"))
-        slots = [slot for one in alive for slot in one.slots.values()]
+        slots = [slot for manager in alive for slot in manager.slots.values()]
         if fate == "slot" and slots:
             # A slot whose tasks have all finished is easily overlooked.
             done = [s for s in slots if s.tasks and not any(t.alive for t in s.tasks.values())]
@@ -288,17 +288,19 @@ class World:
 
     def strike(self, job_id: str) -> None:
         """Inject a fault just after a checkpoint is published, when faults are most harmful."""
-        slots = [slot for one in self.managers for slot in one.slots.values()]
-        own = [slot for slot in slots if slot.job_id == job_id]
+        slots = [slot for manager in self.managers for slot in manager.slots.values()]
+        own_slots = [slot for slot in slots if slot.job_id == job_id]
         # On a TaskManager without sources, the next barrier can arrive before this checkpoint's
         # completion notification.
-        deaf = [slot.manager.connection for slot in own if not slot.manager.has_sources(job_id)]
+        deaf = [
+            slot.manager.connection for slot in own_slots if not slot.manager.has_sources(job_id)
+        ]
         connection = self.rng.choice(deaf) if deaf else None
         if connection is not None and self.rng.random() < 0.7:
             until_ms = self.now + self.rng.randrange(1_000, 4_000)
             connection.stalled_until = max(connection.stalled_until, until_ms)
-        elif own:
-            self.later(self.rng.randrange(100), self.rng.choice(own).end, "killed by SIGKILL")
+        elif own_slots:
+            self.later(self.rng.randrange(100), self.rng.choice(own_slots).end, "killed by SIGKILL")
         if self.rng.random() < 0.2:
             self.later(self.rng.randrange(500), self.ask_cancel, self.jobs[job_id])
 
@@ -341,7 +343,7 @@ class World:
 
     def producers_of(self, task: Task) -> list[Task]:
         """Return the producers of a task that have been deployed."""
-        return [self.places[one] for one in task.producers if one in self.places]
+        return [self.places[producer] for producer in task.producers if producer in self.places]
 
     def data_ended(self, task: Task) -> None:
         """Notify a task's consumers that its output has ended."""

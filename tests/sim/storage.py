@@ -61,7 +61,9 @@ class Storage:
         self.committed: set[int] = set()
         self.results: set[bytes] = set()
         if self.savepoint is not None:  # An earlier client already has the collected results.
-            of_sinks = [one for one in self.savepoint.operators if one.kind == SINK_KIND]
+            of_sinks = [
+                operator for operator in self.savepoint.operators if operator.kind == SINK_KIND
+            ]
             self.results.update(results_of(of_sinks))
         self.refused = self.unfinished = False
         self.alive = True
@@ -140,8 +142,12 @@ class Storage:
         self.results.update(results_of(metadata.operators))
 
     def _keep(self, newest: int) -> None:
-        kept = sorted(one for one in self.published if one <= newest)[-self.retained :]
-        self.published = {one: self.published[one] for one in kept}
+        retained_ids = sorted(
+            checkpoint_id for checkpoint_id in self.published if checkpoint_id <= newest
+        )[-self.retained :]
+        self.published = {
+            checkpoint_id: self.published[checkpoint_id] for checkpoint_id in retained_ids
+        }
 
     def _fails(self) -> bool:
         return self.world.faulty() and self.world.rng.random() < 0.05
@@ -151,8 +157,10 @@ class Storage:
         world = self.world
         late_ms = world.rng.choice((0, 1, 50, 300))
         self._answered_ms = max(self._answered_ms, world.now + late_ms)
-        said = partial(cp.StorageResult, self.job_id, answer)
-        world.at(self._answered_ms, lambda: world.post(said(world.now)) if self.alive else None)
+        make_result = partial(cp.StorageResult, self.job_id, answer)
+        world.at(
+            self._answered_ms, lambda: world.post(make_result(world.now)) if self.alive else None
+        )
 
 
 def _savepoint(graph: JobGraph) -> CheckpointMetadata:

@@ -153,7 +153,7 @@ class World:
 
     def silence(self) -> None:
         """Stall a random input channel."""
-        channels = [one for task in self.leaders[-1].tasks for one in task.inputs]
+        channels = [edge for task in self.leaders[-1].tasks for edge in task.inputs]
         if channels:
             self.rng.choice(channels).silent_until = self.now + self.rng.randrange(1, 300)
 
@@ -184,9 +184,13 @@ class World:
                     state = json.loads(self.files.tree[f"{directory}/{section.file}"] or b"")
                     owners.update(number for number, _ in state)
         assert all(times == 1 for times in owners.values()), "a split has two owners"
-        for section in [one for o in content.operators for s in o.subtasks for one in s.sections]:
-            own = f"{self.directory}/chk-{content.checkpoint_id}/{section.file}"
-            for file in [f"{self.directory}/{SHARED}/{one}" for one in section.shared] or [own]:
+        for section in [
+            section for o in content.operators for s in o.subtasks for section in s.sections
+        ]:
+            private_file = f"{self.directory}/chk-{content.checkpoint_id}/{section.file}"
+            for file in [f"{self.directory}/{SHARED}/{name}" for name in section.shared] or [
+                private_file
+            ]:
                 assert file in self.files.tree, (
                     f"{file} belongs to a completed checkpoint but is missing"
                 )
@@ -199,13 +203,13 @@ class World:
             assert name in self.prepared, f"{name} was cleaned up before its commit"
             self.committed[name] = self.prepared.pop(name)
 
-    def clean_up(self, before: tuple[int, int], known: set[str]) -> None:
+    def clean_up(self, before: tuple[int, int], referenced: set[str]) -> None:
         """Remove results that earlier attempts prepared and that the checkpoint does not
         contain.
         """
         for name in list(self.prepared):
             epoch, run, *_ = name.split("-")
-            if name not in known and (int(epoch), int(run)) < before:
+            if name not in referenced and (int(epoch), int(run)) < before:
                 del self.prepared[name]
 
     def answer(self, command: msg.SavepointEnded) -> None:
@@ -218,11 +222,11 @@ class World:
     def check_end(self, leader: Leader) -> None:
         rows = [row for part in self.committed.values() for row in part]
         origins = Tally(origin for origin, _, _ in rows)
-        expected = {(n, one) for n, length in enumerate(self.splits) for one in range(length)}
+        expected = {(n, index) for n, length in enumerate(self.splits) for index in range(length)}
         assert set(origins) == expected, f"lost: {sorted(expected - set(origins))}"
         assert max(origins.values()) == 1, "records are committed twice"
         for key in range(self.keys):
-            counts = sorted(number for _, one, number in rows if one == key)
+            counts = sorted(number for _, row_key, number in rows if row_key == key)
             assert counts == list(range(1, len(counts) + 1)), f"key {key} was counted as {counts}"
         left = [name for name in self.prepared if name.startswith(f"{leader.epoch}-")]
         assert not left, f"neither committed nor cleaned up: {left}"
@@ -230,14 +234,16 @@ class World:
             "a job did not stop with its savepoint"
         )
         assert self.has_failed or len(self.printed) == len(rows), "results were printed twice"
-        for directory, (asked, answer) in self.savepoints.items():
-            assert answer or asked is not leader, (
+        for directory, (requester, answer) in self.savepoints.items():
+            assert answer or requester is not leader, (
                 f"savepoint request {directory} was never answered"
             )
             if answer == "complete":
                 content = metadata.read(self.files.tree[f"{directory}/_metadata"] or b"", directory)
-                subtasks = [subtask for one in content.operators for subtask in one.subtasks]
-                for section in [section for one in subtasks for section in one.sections]:
+                subtasks = [
+                    subtask for operator in content.operators for subtask in operator.subtasks
+                ]
+                for section in [section for subtask in subtasks for section in subtask.sections]:
                     assert f"{directory}/{section.file}" in self.files.tree, (
                         "a savepoint is not self-contained"
                     )

@@ -101,7 +101,7 @@ def checkpoint_is_deleted_before_next_is_published(
     original: Any, self: CheckpointStore, checkpoint_id: int
 ) -> None:
     original(self, checkpoint_id)
-    self._delete([f"chk-{one.checkpoint_id}" for one in self.stored()][:-1])
+    self._delete([f"chk-{checkpoint.checkpoint_id}" for checkpoint in self.stored()][:-1])
 
 
 @plant(StoredFiles, "take")
@@ -123,8 +123,12 @@ def job_continues_after_stop_with_savepoint(
     original: Any, self: CheckpointCoordinator, pending: Any, event: Any
 ) -> None:
     original(self, pending, event)
-    ends = [one for one in self._commands if isinstance(one, msg.EndJob) and one.savepoint]
-    self._commands = [one for one in self._commands if one not in ends]
+    ends = [
+        command
+        for command in self._commands
+        if isinstance(command, msg.EndJob) and command.savepoint
+    ]
+    self._commands = [command for command in self._commands if command not in ends]
 
 
 # ----------------------------------------------------------------------------------- placement
@@ -133,7 +137,7 @@ def job_continues_after_stop_with_savepoint(
 @plant(stream_leader, "place")
 def only_first_state_share_is_restored(original: Any, operator: Any, parallelism: int) -> Any:
     placements = original(operator, parallelism)
-    return [replace(one, shares=one.shares[:1]) for one in placements]
+    return [replace(placement, shares=placement.shares[:1]) for placement in placements]
 
 
 @plant(stream_leader, "place")
@@ -141,7 +145,7 @@ def all_subtasks_are_restored_as_finished_if_any_was(
     original: Any, operator: Any, parallelism: int
 ) -> Any:
     ended = any(subtask.ended for subtask in operator.subtasks)
-    return [replace(one, ended=ended) for one in original(operator, parallelism)]
+    return [replace(placement, ended=ended) for placement in original(operator, parallelism)]
 
 
 # --------------------------------------------------------------------- tasks and their JobManager
@@ -209,5 +213,7 @@ def cleanup_precedes_commit_of_restored_results(original: Any, self: Leader) -> 
 @plant(stream_leader, "committables")
 def pending_coordinator_commits_are_lost(original: Any, content: pb.CheckpointMetadata) -> Any:
     return original(
-        pb.CheckpointMetadata(operators=[one for one in content.operators if one.subtasks])
+        pb.CheckpointMetadata(
+            operators=[operator for operator in content.operators if operator.subtasks]
+        )
     )

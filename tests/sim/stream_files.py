@@ -105,7 +105,7 @@ class ModelFiles:
             raise OutputError(f"{source} does not exist")
         self._put(target, self.tree[source])  # If this call fails, nothing has changed.
         del self.tree[source]
-        for path in [one for one in self.tree if one.startswith(f"{source}/")]:
+        for path in [entry for entry in self.tree if entry.startswith(f"{source}/")]:
             self.tree[target + path[len(source) :]] = self.tree.pop(path)
         if target.endswith("/_metadata") and "/chk-" in target:
             self.published(source, self.tree[target] or b"")
@@ -115,8 +115,10 @@ class ModelFiles:
 
     @unreliable
     def remove(self, path: str) -> None:
-        for one in [one for one in self.tree if one == path or one.startswith(f"{path}/")]:
-            del self.tree[one]
+        for entry in [
+            entry for entry in self.tree if entry == path or entry.startswith(f"{path}/")
+        ]:
+            del self.tree[entry]
 
     @unreliable
     def exists(self, path: str) -> bool:
@@ -124,7 +126,9 @@ class ModelFiles:
 
     @unreliable
     def names(self, path: str) -> list[str]:
-        return sorted(one.rpartition("/")[2] for one in self.tree if one and parent(one) == path)
+        return sorted(
+            entry.rpartition("/")[2] for entry in self.tree if entry and parent(entry) == path
+        )
 
     def open(self, path: str) -> BinaryIO:
         return BytesIO(self.read(path))

@@ -135,22 +135,22 @@ class Leader:
             self.store.take_over()
             stored = self.store.stored()
             newest = to_restore(stored)
-            known = pb.CheckpointMetadata()
+            previous = pb.CheckpointMetadata()
             self.restored = self.store.path(newest) if newest else self.world.savepoint
             self.restored_id = newest or 0
             if self.restored:
                 data = self.world.files.read(f"{self.restored}/_metadata")
-                known = metadata.read(data, self.restored)
+                previous = metadata.read(data, self.restored)
         except NotLeaderError:
             self.alive = False  # Another JobManager is the leader.
             return
         except OutputError:
             self.io(self.restart)
             return
-        first_id = max(next_id(stored), known.checkpoint_id + 1)
+        first_id = max(next_id(stored), previous.checkpoint_id + 1)
         self.core = self.core or CheckpointCoordinator("job", self.world.settings, first_id)
-        operators = {operator.id: operator for operator in known.operators}
-        commits = committables(known)
+        operators = {operator.id: operator for operator in previous.operators}
+        commits = committables(previous)
         for name in commits:
             if self.world.faulty() and self.world.rng.random() < 0.05:
                 self.io(self.restart)  # The coordinator process crashed while committing.
@@ -158,10 +158,10 @@ class Leader:
             self.world.commit(name)
         self.io(self.deploy, operators, set(commits))
 
-    def deploy(self, operators: dict[str, pb.OperatorMetadata], known: set[str]) -> None:
+    def deploy(self, operators: dict[str, pb.OperatorMetadata], referenced: set[str]) -> None:
         """Clean up after earlier attempts and start new ones."""
         self.run += 1
-        self.world.clean_up((self.epoch, self.run), known)
+        self.world.clean_up((self.epoch, self.run), referenced)
         every = list(range(len(self.world.splits)))
         splits = json.loads(operators[SPLITS].coordinator) if operators else every
         self.host = Host(self, splits, [])
@@ -302,7 +302,9 @@ class Leader:
     def content(self, command: msg.Publish) -> pb.CheckpointMetadata:
         content = pb.CheckpointMetadata(checkpoint_id=command.checkpoint_id)
         for kind in (Reader.kind, Counter.kind, Sink.kind):
-            parts = [one for name, one in sorted(command.snapshots.items()) if kind in name]
+            parts = [
+                snapshot for name, snapshot in sorted(command.snapshots.items()) if kind in name
+            ]
             operator = content.operators.add(id=kind, subtasks=parts)
             operator.parallelism, operator.max_parallelism = len(parts), MAX_PARALLELISM
         for operator_id, state in command.coordinators.items():
@@ -341,8 +343,8 @@ class Leader:
         self.store.sweep(newest)
         directory, tree = self.world.directory, self.world.files.tree
         shared = f"{directory}/{SHARED}/"
-        left = {one.removeprefix(shared) for one in tree if one.startswith(shared)}
-        complete = [tree[one] for one in tree if fnmatch(one, f"{directory}/chk-*/_metadata")]
+        left = {entry.removeprefix(shared) for entry in tree if entry.startswith(shared)}
+        complete = [tree[entry] for entry in tree if fnmatch(entry, f"{directory}/chk-*/_metadata")]
         needed = {name for content in complete for name in needed_by(metadata.read(content, ""))}
         assert needed <= left, "shared files that a checkpoint needs were deleted"
         if self is self.world.leaders[-1]:
@@ -373,5 +375,7 @@ def committables(content: pb.CheckpointMetadata) -> list[str]:
         for subtask in operator.subtasks
         for name in subtask.committables
     ]
-    waiting = [json.loads(one.coordinator) for one in content.operators if one.id == COMMITS]
+    waiting = [
+        json.loads(operator.coordinator) for operator in content.operators if operator.id == COMMITS
+    ]
     return list(dict.fromkeys(sum(waiting, []) + names))

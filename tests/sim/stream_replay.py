@@ -16,15 +16,15 @@ def replay(seed: int, only: str) -> None:
     """Run the simulation and print the events and commands of all leaders."""
     world = World(seed)
 
-    def trace(leader: Leader, mark: str, what: object) -> None:
-        line = f"{world.now:>6} leader {leader.epoch} {mark} {' '.join(str(what).split())}"[:300]
+    def trace(leader: Leader, mark: str, item: object) -> None:
+        line = f"{world.now:>6} leader {leader.epoch} {mark} {' '.join(str(item).split())}"[:300]
         if only in line and leader.alive:
             print(line)
 
     def telling(mark: str, method: Any) -> Any:
-        def traced(self: Leader, what: object) -> None:
-            trace(self, mark, what)
-            method(self, what)
+        def traced(self: Leader, item: object) -> None:
+            trace(self, mark, item)
+            method(self, item)
 
         return traced
 

@@ -217,9 +217,9 @@ class Reader(Task):
     def restore(self, begins: TaskStateAssignment | None) -> None:
         self.splits: list[list[int]] = []
         #: Splits sent after a checkpoint for which this task has yet to take its snapshot.
-        self.held: list[tuple[int, int | None]] = []
+        self.pending_splits: list[tuple[int, int | None]] = []
         self.passed = 0
-        self.asked = False
+        self.split_requested = False
         self.begins_ended = begins is not None and begins.ended
         for share in begins.shares if begins else ():
             entries = self.leader.read(share.section.file)
@@ -242,8 +242,8 @@ class Reader(Task):
             group = key % MAX_PARALLELISM
             channel = subtask_for_key_group(group, MAX_PARALLELISM, consumers)
             self.emit(channel, (key, (number, position)))
-        elif not self.asked:
-            self.asked = True
+        elif not self.split_requested:
+            self.split_requested = True
             self.up.send(self.leader.host.ask, self)
 
     def split_sent(self, split: int | None, after_checkpoint: int) -> None:
@@ -251,9 +251,9 @@ class Reader(Task):
         passed.
         """
         if after_checkpoint > self.passed:
-            self.held.append((after_checkpoint, split))
+            self.pending_splits.append((after_checkpoint, split))
             return
-        self.asked = False
+        self.split_requested = False
         if split is None:
             self.finish()
         else:
@@ -262,8 +262,8 @@ class Reader(Task):
     def passes(self, checkpoint_id: int) -> None:
         """Process the deferred splits after a snapshot is taken or its checkpoint is aborted."""
         self.passed = max(self.passed, checkpoint_id)
-        held, self.held = self.held, []
-        for after_checkpoint, split in held:
+        pending, self.pending_splits = self.pending_splits, []
+        for after_checkpoint, split in pending:
             self.split_sent(split, after_checkpoint)
 
     def snapshot(self, checkpoint_id: int, snapshot: pb.SubtaskMetadata) -> Any:
@@ -291,12 +291,12 @@ class Counter(Task):
         self.tables: dict[str, Any] = {}
         self.changed: set[int] = set()
         shares = begins.shares if begins else ()
-        own = [file for share in shares for file in share.section.shared]
+        shared_files = [file for share in shares for file in share.section.shared]
         restored_id = self.leader.restored_id
-        self.stored = StoredFiles(self.index, restored_id, own if restored_id else ())
+        self.stored = StoredFiles(self.index, restored_id, shared_files if restored_id else ())
         for share in shares:
             section = share.section
-            tables = {name_of(one): self.leader.read_shared(one) for one in section.shared}
+            tables = {name_of(file): self.leader.read_shared(file) for file in section.shared}
             counts: dict[int, int] = {}
             for table in tables.values() if tables else [self.leader.read(section.file)]:
                 counts.update(table)
@@ -315,8 +315,8 @@ class Counter(Task):
         self.emit(self.world.rng.randrange(len(self.outputs)), (origin, key, self.counts[key]))
 
     def snapshot(self, checkpoint_id: int, snapshot: pb.SubtaskMetadata) -> Any:
-        own = key_group_range(self.index, MAX_PARALLELISM, self.parallelism)
-        first, last = own.start, own.stop - 1
+        key_groups = key_group_range(self.index, MAX_PARALLELISM, self.parallelism)
+        first, last = key_groups.start, key_groups.stop - 1
         section = snapshot.sections.add(
             name="counts", distribution=pb.KEYED, first_key_group=first, last_key_group=last
         )
@@ -328,9 +328,9 @@ class Counter(Task):
             name = f"{self.attempt_id}-{checkpoint_id}"
             self.tables[name] = [(key, self.counts[key]) for key in self.changed]
             self.changed = set()
-        taken = self.stored.take(checkpoint_id, self.barrier.base_id, self.tables)
-        section.shared.extend(taken.files[name] for name in self.tables)
-        return {file: self.tables[name] for name, file in taken.new.items()}
+        stored_snapshot = self.stored.take(checkpoint_id, self.barrier.base_id, self.tables)
+        section.shared.extend(stored_snapshot.files[name] for name in self.tables)
+        return {file: self.tables[name] for name, file in stored_snapshot.new.items()}
 
     def store(self, directory: str, snapshot: pb.SubtaskMetadata, state: Any) -> None:
         if not isinstance(state, dict):

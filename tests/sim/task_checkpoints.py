@@ -66,13 +66,20 @@ class TaskCheckpoints:
             self.held_by = None
             self.task.resume()
         if notice.completed:
-            newer = {one: it for one, it in self._prepared.items() if one > notice.checkpoint_id}
+            newer = {
+                prepared_id: it
+                for prepared_id, it in self._prepared.items()
+                if prepared_id > notice.checkpoint_id
+            }
             self._prepared = newer
 
     def barrier(self, barrier: pb.Barrier) -> None:
         """Handle a barrier from one of the producers."""
-        producers = [one.checkpoints for one in self.task.world.producers_of(self.task)]
-        if all(one is not None and barrier.checkpoint_id in one.cuts for one in producers):
+        producers = [producer.checkpoints for producer in self.task.world.producers_of(self.task)]
+        if all(
+            producer is not None and barrier.checkpoint_id in producer.cuts
+            for producer in producers
+        ):
             self.cut(barrier)
 
     def cut(self, barrier: pb.Barrier) -> None:

@@ -100,8 +100,8 @@ class Task:
             world.task_vanished(self)
 
     def say(self, state: int, reason: pb.Failure | None = None) -> None:
-        told = pb.TaskState(attempt=self.deployment.attempt, state=state, failure=reason)
-        self.slot.say(pb.FromSlot(task_state=told))
+        update = pb.TaskState(attempt=self.deployment.attempt, state=state, failure=reason)
+        self.slot.say(pb.FromSlot(task_state=update))
 
     def begin(self) -> None:
         world = self.slot.manager.world
@@ -189,8 +189,8 @@ class Slot:
     @property
     def freeing(self) -> bool:
         """Whether the TaskManager is releasing this slot or has already released it."""
-        known = self.manager.core.slots.get(self.allocation_id)
-        return known is None or known.state is core.TaskSlotState.RELEASING
+        allocation = self.manager.core.slots.get(self.allocation_id)
+        return allocation is None or allocation.state is core.TaskSlotState.RELEASING
 
     def post_event(self, event: core.Event) -> None:
         """Deliver an event to the TaskManager, preserving order."""
@@ -250,11 +250,13 @@ class Slot:
             task.enter(pb.CANCELED)
         self.end("exit code 0")
 
-    def end(self, how: str) -> None:
+    def end(self, reason: str) -> None:
         """Terminate the process and its tasks, and notify the TaskManager."""
         if not self.dead:
             self.die()
-            self.post_event(core.ProcessEnded(self.allocation_id, f"{self.slot_id} ended: {how}"))
+            self.post_event(
+                core.ProcessEnded(self.allocation_id, f"{self.slot_id} ended: {reason}")
+            )
 
     def die(self) -> None:
         self.dead = True

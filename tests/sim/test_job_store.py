@@ -53,10 +53,10 @@ class World:
 
     def do_late(self) -> None:
         """Execute a random subset of the delayed calls that their callers have abandoned."""
-        late = [one for one in self.late if self.rng.random() < 0.5]
-        self.late = [one for one in self.late if one not in late]
-        for one in late:
-            one()
+        late = [write for write in self.late if self.rng.random() < 0.5]
+        self.late = [write for write in self.late if write not in late]
+        for write in late:
+            write()
 
     def lead(self) -> JobStore:
         """Return the job store of the next leader, retrying as a restarted JobManager would."""
@@ -100,16 +100,16 @@ def test_job_store_loses_no_job_when_former_leaders_keep_trying_to_write(seed: i
     deposed: list[JobStore] = []
     for _ in range(5):
         store = world.lead()
-        kept = world.jobs()
+        before = world.jobs()
         for old in deposed:  # deposed leaders resume their work
             for _ in range(3):
                 with pytest.raises(NotLeaderError):
                     while True:
                         world.work(old, set(running), set())
-        assert world.jobs() == kept
-        found = {one: world.insist(store.read, one) for one in world.insist(store.job_ids)}
-        assert running <= {one for one, job in found.items() if job.end is None}
-        assert ended <= {one for one, job in found.items() if job.end == END}
+        assert world.jobs() == before
+        jobs = {job_id: world.insist(store.read, job_id) for job_id in world.insist(store.job_ids)}
+        assert running <= {job_id for job_id, job in jobs.items() if job.end is None}
+        assert ended <= {job_id for job_id, job in jobs.items() if job.end == END}
         for _ in range(world.rng.randrange(8)):
             world.work(store, running, ended)
         deposed.append(store)

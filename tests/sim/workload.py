@@ -133,7 +133,9 @@ def random_checkpoints(rng: Random, graph: graph_pb.JobGraph) -> JobCheckpointSe
     depend on on-demand checkpoints.
     """
     interval_ms = rng.choice((100, 100, 500, 500, 2_000, 0))
-    collects = any(one.kind == COLLECT_KIND for v in graph.vertices for one in v.operators)
+    collects = any(
+        operator.kind == COLLECT_KIND for v in graph.vertices for operator in v.operators
+    )
     at_end = not interval_ms and not collects and bool(committing_sinks(graph))
     on_demand = not (interval_ms or at_end or collects)
     begins_with_one = len(graph.vertices) % 2 == 0 if on_demand else not (interval_ms or at_end)

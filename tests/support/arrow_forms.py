@@ -78,8 +78,8 @@ def differences(
         inputs = rows[span.start : span.stop]
         expected = _outcome(lambda part: [value for (value,) in project(part)], inputs)
         if (actual := _outcome(vectorized, span)) != expected:
-            shown = [[row[index] for index in columns] for row in inputs]
-            yield f"{expression} for {shown}: {expected}, but Arrow computes {actual}"
+            arguments = [[row[index] for index in columns] for row in inputs]
+            yield f"{expression} for {arguments}: {expected}, but Arrow computes {actual}"
 
 
 def with_constants_as_columns(

@@ -44,7 +44,7 @@ class Browser:
     def all(self, selector: str) -> list[WebElement]:
         return self.driver.find_elements(By.CSS_SELECTOR, selector)
 
-    def wait(self, condition: Callable[[], T], what: str) -> T:
+    def wait(self, condition: Callable[[], T], description: str) -> T:
         """Wait until `condition` returns a truthy value, and return that value."""
         deadline = time.monotonic() + DEADLINE_S
         while True:
@@ -53,17 +53,19 @@ class Browser:
                     return value
             except StaleElementReferenceException:
                 pass  # the page was re-rendered between two WebDriver calls
-            assert time.monotonic() < deadline, f"timed out waiting for {what} in:\n{self.text()}"
+            assert time.monotonic() < deadline, (
+                f"timed out waiting for {description} in:\n{self.text()}"
+            )
             time.sleep(0.05)
 
     def find(self, selector: str, text: str = "") -> WebElement:
         """Wait for the first visible element that matches `selector` and contains `text`."""
 
-        def found() -> WebElement | None:
-            fitting = (one for one in self.all(selector) if text in one.text)
-            return next((one for one in fitting if one.is_displayed()), None)
+        def visible_element() -> WebElement | None:
+            fitting = (element for element in self.all(selector) if text in element.text)
+            return next((element for element in fitting if element.is_displayed()), None)
 
-        return self.wait(found, f"{selector} {text!r}")  # type: ignore[return-value]
+        return self.wait(visible_element, f"{selector} {text!r}")  # type: ignore[return-value]
 
     def click(self, selector: str, text: str = "") -> None:
         def clicked() -> bool:

@@ -105,8 +105,8 @@ class Server:
                     rows[after[0]] = after[1]
         keys = [key for key in {*rows, *self.rows} if rows.get(key) != self.rows.get(key)]
 
-        def row(of: dict[int, int], key: int) -> Any:
-            return (key, of[key]) if key in of else None
+        def row(values: dict[int, int], key: int) -> Any:
+            return (key, values[key]) if key in values else None
 
         return tuple([(row(self.rows, key), row(rows, key)) for key in keys])
 
@@ -171,19 +171,19 @@ class MemoryDatabase(Database):
 class MemoryLog(Log):
     """A log reader that returns one to five changes at a time."""
 
-    def __init__(self, server: Server, number: int, told: int) -> None:
+    def __init__(self, server: Server, number: int, offset: int) -> None:
         self._server = server
-        self._at = number, told
+        self._at = number, offset
 
     def fetch(self) -> LogBlock | None:
-        number, told = self._at
+        number, offset = self._at
         if number == len(self._server.log):
             time.sleep(0.001)
             return None
         size = self._server.rng.randint(1, 5)
-        changes = self._server.log[number][told : told + size]
-        left = told + size < len(self._server.log[number])
-        self._at = (number, told + size) if left else (number + 1, 0)
+        changes = self._server.log[number][offset : offset + size]
+        left = offset + size < len(self._server.log[number])
+        self._at = (number, offset + size) if left else (number + 1, 0)
         commit = Commit(number, 0)
         return LogBlock([Change(TABLE, *change, commit) for change in changes], self._at)
 

@@ -44,9 +44,9 @@ class Place:
         return CheckpointStore(files or self.files, self.path("job"), epoch)
 
     def submitted(self) -> CheckpointStore:
-        made = self.store()
-        made.submit()
-        return made
+        store = self.store()
+        store.submit()
+        return store
 
     def take(self, checkpoints: CheckpointStore, checkpoint_id: int) -> None:
         checkpoints.make_directory(checkpoint_id)
@@ -58,7 +58,7 @@ class Place:
 
 
 def test_file_round_trips_and_supports_seek(place: Place) -> None:
-    path, pieces = place.path("a.state"), [bytes([one]) * 100_000 for one in range(30)]
+    path, pieces = place.path("a.state"), [bytes([byte]) * 100_000 for byte in range(30)]
     with place.files.open_new(path) as file:
         for piece in pieces:
             assert file.write(piece) == len(piece)
@@ -92,15 +92,15 @@ def test_existing_path_is_never_overwritten(place: Place) -> None:
     files.create(place.path("a"), b"a")
     files.make_directory(directory)
     files.make_directory(place.path("b"))
-    for taken in (old, directory):
+    for existing in (old, directory):
         for change in (
-            lambda taken=taken: files.create(taken, b"a"),
-            lambda taken=taken: files.open_new(taken).close(),
-            lambda taken=taken: files.make_directory(taken),
-            lambda taken=taken: files.rename(place.path("a"), taken),
-            lambda taken=taken: files.rename(place.path("b"), taken),
+            lambda existing=existing: files.create(existing, b"a"),
+            lambda existing=existing: files.open_new(existing).close(),
+            lambda existing=existing: files.make_directory(existing),
+            lambda existing=existing: files.rename(place.path("a"), existing),
+            lambda existing=existing: files.rename(place.path("b"), existing),
         ):
-            with pytest.raises(FlowyarnError, match=taken):
+            with pytest.raises(FlowyarnError, match=existing):
                 change()
     assert files.names(place.directory) == ["a", "b", "directory", "old"]
     assert files.read(old) == b"old"
@@ -217,7 +217,7 @@ def test_deposed_leader_cannot_delete_checkpoints(place: Place) -> None:
     place.store(epoch=3).take_over()
     with pytest.raises(FlowyarnError):
         old.sweep(2)
-    assert [one.checkpoint_id for one in old.stored()] == [1, 2]
+    assert [checkpoint.checkpoint_id for checkpoint in old.stored()] == [1, 2]
 
 
 def test_new_leader_cannot_take_over_the_checkpoints_of_an_ended_job(place: Place) -> None:

@@ -54,23 +54,23 @@ def each_failure(place: Place) -> Iterator[tuple[Place, FailingFiles]]:
 
 
 def test_checkpoint_store_creation_can_be_retried_after_any_file_system_error(place: Place) -> None:
-    for one, files in each_failure(place):
-        first = one.store(files=files)
+    for attempt, files in each_failure(place):
+        first = attempt.store(files=files)
         try:
             first.submit()
         except OutputError:
             first.submit()
-        one.take(one.store(), 1)
+        attempt.take(attempt.store(), 1)
 
 
 def test_store_determines_whether_a_checkpoint_completed_after_a_metadata_write_error(
     place: Place,
 ) -> None:
     outcomes = set()
-    for one, files in each_failure(place):
-        checkpoints = one.submitted()
+    for attempt, files in each_failure(place):
+        checkpoints = attempt.submitted()
         checkpoints.make_directory(1)
-        failing = one.store(files=files)
+        failing = attempt.store(files=files)
         try:
             failing.publish(1, b"metadata")
             complete = True
@@ -84,80 +84,80 @@ def test_store_determines_whether_a_checkpoint_completed_after_a_metadata_write_
 def test_failed_deletion_of_old_checkpoints_can_be_retried_without_losing_the_newest(
     place: Place,
 ) -> None:
-    for one, files in each_failure(place):
-        checkpoints = one.submitted()
-        one.take(checkpoints, 1)
+    for attempt, files in each_failure(place):
+        checkpoints = attempt.submitted()
+        attempt.take(checkpoints, 1)
         checkpoints.make_directory(2)
-        one.take(checkpoints, 3)
+        attempt.take(checkpoints, 3)
         try:
-            one.store(files=files).sweep(3)
+            attempt.store(files=files).sweep(3)
         except OutputError:
             assert checkpoints.read(3) == b"metadata 3"
             checkpoints.sweep(3)
-        assert [one.checkpoint_id for one in checkpoints.stored()] == [3]
-        assert one.files.names(one.path("job", "leader-1")) == []
+        assert [checkpoint.checkpoint_id for checkpoint in checkpoints.stored()] == [3]
+        assert attempt.files.names(attempt.path("job", "leader-1")) == []
 
 
 def test_marking_a_checkpoint_as_committed_can_be_retried_after_any_failure(place: Place) -> None:
-    for one, files in each_failure(place):
-        one.take(one.submitted(), 1)
-        marking = one.store(files=files)
+    for attempt, files in each_failure(place):
+        attempt.take(attempt.submitted(), 1)
+        marking = attempt.store(files=files)
         try:
             marking.mark_committed(1)
         except OutputError:
             marking.mark_committed(1)
-        assert one.store().stored() == [StoredCheckpoint(1, complete=True, committed=True)]
+        assert attempt.store().stored() == [StoredCheckpoint(1, complete=True, committed=True)]
 
 
 def test_partial_savepoint_can_be_discarded_after_any_failure(place: Place) -> None:
-    for one, files in each_failure(place):
-        checkpoints = one.submitted()
+    for attempt, files in each_failure(place):
+        checkpoints = attempt.submitted()
         checkpoints.make_directory(1)
-        one.files.create(join(checkpoints.path(1), "a.state"), b"state")
-        savepoint = SavepointDirectory(files, one.path("savepoint"))  # type: ignore[arg-type]
+        attempt.files.create(join(checkpoints.path(1), "a.state"), b"state")
+        savepoint = SavepointDirectory(files, attempt.path("savepoint"))  # type: ignore[arg-type]
         try:
             savepoint.make()
-            savepoint.write(one.files, checkpoints.path(1), b"metadata")
+            savepoint.write(attempt.files, checkpoints.path(1), b"metadata")
         except OutputError:
-            SavepointDirectory(one.files, savepoint.path).discard()
-            assert not one.files.exists(savepoint.path)
+            SavepointDirectory(attempt.files, savepoint.path).discard()
+            assert not attempt.files.exists(savepoint.path)
         else:
-            assert one.files.read(one.path("savepoint", "_metadata")) == b"metadata"
+            assert attempt.files.read(attempt.path("savepoint", "_metadata")) == b"metadata"
 
 
 def test_takeover_by_a_new_leader_can_be_retried_after_any_failure(place: Place) -> None:
-    for one, files in each_failure(place):
-        one.take(one.submitted(), 1)
-        one.files.create(one.path("job", "leader-1", "1-2"), b"begun")
-        successor = one.store(epoch=2, files=files)
+    for attempt, files in each_failure(place):
+        attempt.take(attempt.submitted(), 1)
+        attempt.files.create(attempt.path("job", "leader-1", "1-2"), b"begun")
+        successor = attempt.store(epoch=2, files=files)
         try:
             successor.take_over()
         except OutputError:
             successor.take_over()
-        one.store(epoch=2).make_directory(2)
-        assert one.files.names(one.path("job", "leader-2")) == []
+        attempt.store(epoch=2).make_directory(2)
+        assert attempt.files.names(attempt.path("job", "leader-2")) == []
 
 
 def test_removing_the_job_directory_can_be_retried_after_any_failure(place: Place) -> None:
-    for one, files in each_failure(place):
-        one.take(one.submitted(), 1)
-        ending = one.store(files=files)
+    for attempt, files in each_failure(place):
+        attempt.take(attempt.submitted(), 1)
+        ending = attempt.store(files=files)
         try:
             ending.remove_job()
         except OutputError:
             ending.remove_job()
-        assert not one.files.exists(one.path("job"))
+        assert not attempt.files.exists(attempt.path("job"))
 
 
 def test_retried_final_cleanup_keeps_only_the_last_completed_checkpoint(place: Place) -> None:
-    for one, files in each_failure(place):
-        checkpoints = one.submitted()
-        one.take(checkpoints, 1)
-        one.take(checkpoints, 2)
+    for attempt, files in each_failure(place):
+        checkpoints = attempt.submitted()
+        attempt.take(checkpoints, 1)
+        attempt.take(checkpoints, 2)
         checkpoints.make_directory(3)
         try:
-            one.store(files=files).retain()
+            attempt.store(files=files).retain()
         except OutputError:
             checkpoints.retain()
-        assert one.files.names(one.path("job")) == ["chk-2"]
+        assert attempt.files.names(attempt.path("job")) == ["chk-2"]
         assert checkpoints.read(2) == b"metadata 2"

@@ -26,7 +26,7 @@ class Count(KeyedProcessFunction):
     """A counter that fails once when the file `fail` appears, and runs slowly until then."""
 
     def __init__(self, directory: Path) -> None:
-        self.told, self.failed = directory / "fail", directory / "failed"
+        self.fail_marker, self.failed = directory / "fail", directory / "failed"
         self.fast = False
 
     def open(self, runtime_context: Any) -> None:
@@ -36,7 +36,7 @@ class Count(KeyedProcessFunction):
         if not self.fast:
             time.sleep(0.001)
             self.fast = self.failed.exists()
-            if self.told.exists() and not self.fast:
+            if self.fail_marker.exists() and not self.fast:
                 self.failed.touch()
                 raise ValueError("once")
         self.count.update((self.count.value() or 0) + 1)
@@ -91,5 +91,5 @@ def test_failed_job_can_be_debugged_from_checkpoint(place: Place, tmp_path: Path
     with pytest.raises(JobFailedError, match="once"):
         client.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: place.files.exists(f"{job}/failed-calls/job.zip"))
-    told = flow("debug", job, "--operator", "counts", "--record", 7)
-    assert f"state from {job}/chk-" in told and "result    ['7 " in told
+    output = flow("debug", job, "--operator", "counts", "--record", 7)
+    assert f"state from {job}/chk-" in output and "result    ['7 " in output

@@ -12,10 +12,10 @@ from typing import Any
 from flowyarn.io.filesystems import list_files
 
 
-def flow(*arguments: object, code: int = 0, said: str = "") -> str:
-    """Run `flow` with `said` as stdin, assert its exit code, and return stdout plus stderr."""
+def flow(*arguments: object, code: int = 0, stdin: str = "") -> str:
+    """Run `flow` with `stdin` as its input, assert its exit code, and return stdout plus stderr."""
     command = [sys.executable, "-m", "flowyarn.cli.main", *map(str, arguments)]
-    done = subprocess.run(command, input=said, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 
@@ -24,13 +24,13 @@ def write(directory: Path, name: str, records: Iterable[Any]) -> None:
     """Atomically write a file with one JSON record per line."""
     directory.mkdir(exist_ok=True)
     hidden = directory / f".{name}"
-    hidden.write_text("".join(json.dumps(one) + "\n" for one in records))
+    hidden.write_text("".join(json.dumps(record) + "\n" for record in records))
     hidden.rename(directory / name)
 
 
 def committed(sink: Path) -> list[str]:
     """Return the lines that a job has committed to a directory."""
-    files = [Path(one.path) for one in list_files(str(sink))] if sink.exists() else []
+    files = [Path(file.path) for file in list_files(str(sink))] if sink.exists() else []
     return [line for file in files for line in file.read_text().splitlines()]
 
 
@@ -47,7 +47,7 @@ from flowyarn.datastream.window import TumblingEventTimeWindows
 
 class Takings(ProcessWindowFunction):
     def process(self, key, context, elements):
-        total = sum(one["amount"] for one in elements)
+        total = sum(sale["amount"] for sale in elements)
         yield json.dumps({"shop": key, "minute": context.window().start // 60_000, "total": total})
 
 lines = FileSource.for_record_stream_format(StreamFormat.text_line_format(), sys.argv[1])
@@ -59,7 +59,7 @@ timed = timed.with_timestamp_assigner(lambda line, _: json.loads(line)["at"])
 env = StreamExecutionEnvironment.get_execution_environment()
 sales = env.from_source(source, timed, "sales").set_parallelism(1).uid("sales")
 sales = sales.map(json.loads).set_parallelism(1).uid("parsed")
-minutes = sales.key_by(lambda one: one["shop"]).window(TumblingEventTimeWindows.of(Time.minutes(1)))
+minutes = sales.key_by(lambda row: row["shop"]).window(TumblingEventTimeWindows.of(Time.minutes(1)))
 minutes.process(Takings()).uid("minutes").sink_to(sink).name("takings").uid("sink")
 env.execute("takings")
 """

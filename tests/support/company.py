@@ -59,14 +59,14 @@ class Company:
 
     def user(self, name: str) -> User:
         """Return a user with a Kerberos ticket whose local login name differs from `name`."""
-        made = User(self.hadoop, name, self._users / name, self.path)
-        del made.environ["HADOOP_USER_NAME"]
-        said = run_tool("env", "--home", self.home).stdout
-        made.environ |= dict(re.findall(r"(KRB5_CONFIG|SSL_CERT_FILE)=(\S+)", said))
-        made.environ["KRB5CCNAME"] = f"FILE:{made.directory}/ticket"
-        made.environ["USER"] = made.environ["LOGNAME"] = "somebody"
-        assert made.run("kinit", name, stdin=f"{name}\n").returncode == 0
-        return made
+        user = User(self.hadoop, name, self._users / name, self.path)
+        del user.environ["HADOOP_USER_NAME"]
+        exports = run_tool("env", "--home", self.home).stdout
+        user.environ |= dict(re.findall(r"(KRB5_CONFIG|SSL_CERT_FILE)=(\S+)", exports))
+        user.environ["KRB5CCNAME"] = f"FILE:{user.directory}/ticket"
+        user.environ["USER"] = user.environ["LOGNAME"] = "somebody"
+        assert user.run("kinit", name, stdin=f"{name}\n").returncode == 0
+        return user
 
     @property
     def path(self) -> str:
@@ -114,9 +114,9 @@ class Company:
 
 def _active(states: str) -> str:
     """Return the name suffix of the active daemon, from `-getAllServiceState` output."""
-    found = re.search(r"^(\S+):\d+\s+active", states, re.MULTILINE)
-    assert found is not None, states
-    return "2" if found[1] == "127.0.0.2" else ""
+    match = re.search(r"^(\S+):\d+\s+active", states, re.MULTILINE)
+    assert match is not None, states
+    return "2" if match[1] == "127.0.0.2" else ""
 
 
 @contextmanager
@@ -139,11 +139,11 @@ def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[C
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def application_of(said: str) -> str:
+def application_of(output: str) -> str:
     """Return the YARN application ID in a command's output."""
-    found = re.search(r"application_\d+_\d+", said)
-    assert found is not None, said
-    return found.group()
+    match = re.search(r"application_\d+_\d+", output)
+    assert match is not None, output
+    return match.group()
 
 
 def succeeded(ran: subprocess.CompletedProcess[str]) -> str:

@@ -154,7 +154,7 @@ def kill_a_slot(cluster: StandaloneCluster, rng: random.Random) -> None:
         # After a kill, the job's other slots are replaced, so a process may exit while it is being
         # inspected.
         with contextlib.suppress(psutil.NoSuchProcess):
-            slots = [one for one in cluster.family() if one.ppid() != manager]
+            slots = [process for process in cluster.family() if process.ppid() != manager]
             if slots:
                 rng.choice(slots).send_signal(signal.SIGKILL)
             return
@@ -177,8 +177,8 @@ def copy_while_slots_die(
         copy.wait_for(lambda: len(copy.copied()) > rows)
         for _ in range(kills):
             kill_a_slot(cluster, rng)
-            later = table.transactions + rng.randrange(100)
-            copy.wait_for(lambda later=later: table.transactions > later)
+            target = table.transactions + rng.randrange(100)
+            copy.wait_for(lambda target=target: table.transactions > target)
         expected = table.stop()
         copy.wait_for(lambda: not copy.differences(expected))
     finally:

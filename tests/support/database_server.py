@@ -54,9 +54,9 @@ class DatabaseServer(Service):
         places = ", ".join("?" * len(names))
         insert = f"INSERT INTO {table} ({', '.join(names)}) VALUES ({places})"
         if self.kind == "postgresql":
-            changes = ", ".join(f"{one} = excluded.{one}" for one in others)
+            changes = ", ".join(f"{column} = excluded.{column}" for column in others)
             return f"{insert} ON CONFLICT ({key}) DO UPDATE SET {changes}"
-        changes = ", ".join(f"{one} = VALUES({one})" for one in others)
+        changes = ", ".join(f"{column} = VALUES({column})" for column in others)
         return f"{insert} ON DUPLICATE KEY UPDATE {changes}"
 
     def prepared(self) -> list[tuple[Any, ...]]:

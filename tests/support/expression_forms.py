@@ -33,7 +33,7 @@ def bits(value: Any) -> Any:
 def rows_of(value: Any, length: int) -> list[Any]:
     """Convert a vectorized result to a list with one Python value per row."""
     if isinstance(value, tuple):
-        return list(zip(*[rows_of(one, length) for one in value], strict=True))
+        return list(zip(*[rows_of(item, length) for item in value], strict=True))
     if isinstance(value, Integers):
         value = value.values
     if isinstance(value, np.ndarray):

@@ -236,8 +236,8 @@ class FakeCluster:
         failure: pb.Failure | None = None,
     ) -> None:
         update = pb.TaskState(attempt=attempt, state=state, failure=failure)
-        told = pb.TaskStateUpdate(job_id=self._job_of[allocation_id], state=update)
-        self._say(connection, pb.ToJobManager(task_state=told))
+        state_update = pb.TaskStateUpdate(job_id=self._job_of[allocation_id], state=update)
+        self._say(connection, pb.ToJobManager(task_state=state_update))
 
     def _acknowledged(
         self, allocation_id: str, trigger: pb.TriggerCheckpoint
@@ -254,8 +254,8 @@ class FakeCluster:
                 attempt_id=attempt_id,
                 snapshot=snapshot.SerializeToString(),
             )
-            said = pb.FromSlot(checkpoint_acknowledged=acknowledged)
-            for_job = pb.ForJob(job_id=self._job_of[allocation_id], message=said)
+            message = pb.FromSlot(checkpoint_acknowledged=acknowledged)
+            for_job = pb.ForJob(job_id=self._job_of[allocation_id], message=message)
             yield pb.ToJobManager(for_job=for_job)
 
 

@@ -143,6 +143,6 @@ def check(case: Case, directory_url: str) -> None:
     else:
         source = FileSource.for_bulk_file_format(case.read, directory_url)
     stream = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "files")
-    with stream.execute_and_collect() as found:
-        rows = [tuple(one) if case.type_info else one for one in found]
+    with stream.execute_and_collect() as results:
+        rows = [tuple(record) if case.type_info else record for record in results]
     assert sorted(rows, key=repr) == sorted(map(case.record, ROWS), key=repr)

@@ -66,13 +66,15 @@ def running_cluster(home: Path, *options: str) -> Iterator[None]:
     assert stopped.returncode == 0, stopped.stderr
 
 
-def wait_until(condition: Callable[[], T], what: str, timeout: float = DEADLINE_S) -> T:
+def wait_until(condition: Callable[[], T], description: str, timeout: float = DEADLINE_S) -> T:
     """Poll until `condition` returns a truthy value, and return that value."""
     deadline = time.monotonic() + timeout
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"timed out after {timeout:.0f} s waiting for: {what}"
+    while not (result := condition()):
+        assert time.monotonic() < deadline, (
+            f"timed out after {timeout:.0f} s waiting for: {description}"
+        )
         time.sleep(0.1)
-    return found
+    return result
 
 
 class User:
@@ -170,8 +172,8 @@ class User:
 
     def applications(self) -> list[dict[str, Any]]:
         """Return the user's applications, newest first."""
-        found = [app for app in self.hadoop.applications() if app["user"] == self.name]
-        return sorted(found, key=lambda app: -app["startedTime"])
+        applications = [app for app in self.hadoop.applications() if app["user"] == self.name]
+        return sorted(applications, key=lambda app: -app["startedTime"])
 
     def _environ(self, changes: Mapping[str, str | None] | None) -> dict[str, str]:
         environ = {**self.environ, **(changes or {})}
@@ -243,13 +245,13 @@ class Hadoop:
 
     def application(self, application_id: str) -> dict[str, Any]:
         """Return the ResourceManager's report for an application."""
-        found: dict[str, Any] = self.get(f"apps/{application_id}")["app"]
-        return found
+        application: dict[str, Any] = self.get(f"apps/{application_id}")["app"]
+        return application
 
     def attempts(self, application_id: str) -> list[dict[str, Any]]:
         """Return the attempts of an application."""
-        found = self.get(f"apps/{application_id}/appattempts")["appAttempts"]["appAttempt"]
-        return list(found)
+        attempts = self.get(f"apps/{application_id}/appattempts")["appAttempts"]["appAttempt"]
+        return list(attempts)
 
     def wait_for_state(
         self, application_id: str, *states: str, timeout: float = DEADLINE_S
@@ -260,9 +262,9 @@ class Hadoop:
             app = self.application(application_id)
             return app if app["state"] in (states or ENDED) else None
 
-        found = wait_until(reached, f"{application_id} is {states or 'over'}", timeout)
-        assert found is not None
-        return found
+        application = wait_until(reached, f"{application_id} is {states or 'over'}", timeout)
+        assert application is not None
+        return application
 
     def nodes(self) -> list[dict[str, Any]]:
         """Return the NodeManagers."""
@@ -271,25 +273,25 @@ class Hadoop:
     def containers(self, application_id: str = "") -> list[dict[str, Any]]:
         """Return the containers known to the NodeManagers, optionally for one application."""
         mark = application_id.removeprefix("application")
-        found = []
+        containers = []
         for node in self.nodes():
             if node["state"] == "RUNNING":
                 url = f"http://{node['nodeHTTPAddress']}/ws/v1/node/containers"
-                found += (fetch(url).get("containers") or {}).get("container", [])
-        return [container for container in found if mark in container["id"]]
+                containers += (fetch(url).get("containers") or {}).get("container", [])
+        return [container for container in containers if mark in container["id"]]
 
     def processes(self, container_or_application_id: str, module: str = "") -> list[psutil.Process]:
         """Return the processes of a container or application, optionally filtered by `module`."""
         mark = container_or_application_id.removeprefix("application")
-        found = []
+        processes = []
         for process in psutil.process_iter():
             try:
                 ours = mark in process.environ().get("CONTAINER_ID", "")
                 if ours and (not module or _runs(process, module)):
-                    found.append(process)
+                    processes.append(process)
             except (psutil.Error, OSError):
                 continue
-        return found
+        return processes
 
     def kill(self, application_id: str) -> None:
         """Kill an application as its owner, and wait until it has ended."""
@@ -335,7 +337,7 @@ class Hadoop:
         NodeManagers learn that an application has ended only with their next heartbeat, so each
         check waits up to `timeout` seconds.
         """
-        return [one for each in application_ids for one in self._clean(each, timeout)]
+        return [path for each in application_ids for path in self._clean(each, timeout)]
 
     def _clean(self, application_id: str, timeout: float) -> list[str]:
         left = []

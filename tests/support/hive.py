@@ -106,7 +106,7 @@ def register(
             now,
             0,
             files,
-            [Column(key, of, "") for key, of in keys],
+            [Column(key, column_type, "") for key, column_type in keys],
             {
                 **({"EXTERNAL": "TRUE"} if table_type == "EXTERNAL_TABLE" else {}),
                 **(parameters or {}),

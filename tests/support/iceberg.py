@@ -92,7 +92,10 @@ def commit_at_once(loader: TableLoader, sink_ids: list[str], count: int) -> list
     keeps running briefly.
     """
     numbers = range(1, count + 1)
-    files = {one: [data_file(loader, one, number) for number in numbers] for one in set(sink_ids)}
+    files = {
+        sink_id: [data_file(loader, sink_id, number) for number in numbers]
+        for sink_id in set(sink_ids)
+    }
 
     def commit(sink_id: str) -> None:
         committer = IcebergCommitter(loader)
@@ -103,7 +106,7 @@ def commit_at_once(loader: TableLoader, sink_ids: list[str], count: int) -> list
 
     with ThreadPoolExecutor(len(sink_ids)) as threads:
         list(threads.map(commit, sink_ids))
-    return [file for some in files.values() for file in some]
+    return [file for sink_files in files.values() for file in sink_files]
 
 
 def ids(loader: TableLoader) -> list[int]:

@@ -82,12 +82,12 @@ def read(kafka: KafkaServer, topic: str, keys: bool = True) -> dict[str, list[in
         topic: The topic to read.
         keys: Whether the messages are expected to have keys.
     """
-    found: dict[str, list[int]] = defaultdict(list)
+    by_key: dict[str, list[int]] = defaultdict(list)
     for message in kafka.read(topic):
         key, _, number = message.value().decode().partition(":")
         assert message.key() == (key.encode() if keys else None)
-        found[key].append(int(number))
-    return found
+        by_key[key].append(int(number))
+    return by_key
 
 
 #: The processes to kill, in rotation. A killed TaskManager or broker is restarted, the broker after
@@ -150,8 +150,8 @@ class Trial:
             if moment:
                 await_condition(self._runs)
             if moment > 1:
-                wanted = completed + chance.randint(1, 3)
-                await_condition(lambda wanted=wanted: self._completed() >= wanted)
+                target = completed + chance.randint(1, 3)
+                await_condition(lambda target=target: self._completed() >= target)
             time.sleep(chance.uniform(0, 0.5))
             say(f"{number}: {restarts} restarts, {completed} checkpoints: kills a {fault}")
             self._kill(fault, chance)
@@ -163,16 +163,16 @@ class Trial:
         self._compare()
 
     def _compare(self) -> None:
-        found = read(self._kafka, self.topic)
-        wanted = {str(key): list(range(self._count)) for key in range(KEYS)}
-        for key, numbers in wanted.items():
-            lost, twice = set(numbers) - set(found[key]), len(found[key]) - len(set(found[key]))
+        by_key = read(self._kafka, self.topic)
+        expected = {str(key): list(range(self._count)) for key in range(KEYS)}
+        for key, numbers in expected.items():
+            lost, twice = set(numbers) - set(by_key[key]), len(by_key[key]) - len(set(by_key[key]))
             assert not lost and not twice, f"key {key}: {len(lost)} lost, {twice} duplicated"
-        assert found == wanted, "the order is wrong"
+        assert by_key == expected, "the order is wrong"
 
     def _status(self) -> dict[str, Any]:
-        found: dict[str, Any] = self._client._rest.get(f"/jobs/{self._client.get_job_id()}")
-        return found
+        details: dict[str, Any] = self._client._rest.get(f"/jobs/{self._client.get_job_id()}")
+        return details
 
     def _restarts(self) -> int:
         return int(self._status()["restarts"])
@@ -198,7 +198,7 @@ class Trial:
             managers = self._cluster.task_managers()
             if fault == "coordinators":
                 managers = [self._cluster.job_manager]
-            forked = [one for manager in managers for one in _forked_by(manager)]
+            forked = [process for manager in managers for process in _forked_by(manager)]
             with suppress(psutil.NoSuchProcess, IndexError):  # the job is restarting
                 chance.choice(forked).kill()
 
@@ -207,5 +207,5 @@ def _forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     """Return the job processes that the zygotes of a JobManager or TaskManager have forked."""
     with suppress(psutil.NoSuchProcess):
         family = psutil.Process(process.pid).children(recursive=True)
-        return [one for one in family if one.ppid() != process.pid]
+        return [member for member in family if member.ppid() != process.pid]
     return []

@@ -136,8 +136,11 @@ class KafkaServer(Service):
         from confluent_kafka import Consumer, TopicPartition
 
         consumer = Consumer({"bootstrap.servers": self.address, "group.id": group})
-        wanted = [TopicPartition(topic, number) for number in range(partitions)]
-        offsets = [one.offset for one in consumer.committed(wanted, timeout=DEADLINE_S)]
+        topic_partitions = [TopicPartition(topic, number) for number in range(partitions)]
+        offsets = [
+            partition.offset
+            for partition in consumer.committed(topic_partitions, timeout=DEADLINE_S)
+        ]
         consumer.close()
         return offsets
 
@@ -152,7 +155,7 @@ class KafkaCluster:
     def __init__(self, name: str, directory: Path) -> None:
         self.brokers = [KafkaServer(name, directory / str(number)) for number in range(3)]
         for broker in self.brokers:
-            broker.join([one.port for one in self.brokers])
+            broker.join([broker.port for broker in self.brokers])
 
     def start(self) -> None:
         """Start the stopped brokers concurrently, because they wait for each other."""

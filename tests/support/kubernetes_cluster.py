@@ -61,10 +61,10 @@ class Kubernetes:
 
     def options(self, **more: str) -> list[str]:
         """Return the `-D` options. In the keys of `more`, `__` means `-` and `_` means `.`."""
-        given = {key.replace("__", "-").replace("_", "."): value for key, value in more.items()}
+        overrides = {key.replace("__", "-").replace("_", "."): value for key, value in more.items()}
         template = {"kubernetes.pod-template-file.default": os.environ["FLOW_POD_TEMPLATE"]}
         named = {"kubernetes.cluster-id": self.cluster_id}
-        values = {**OPTIONS, **template, **named, **given}
+        values = {**OPTIONS, **template, **named, **overrides}
         return [f"-D{key}={value}" for key, value in values.items()]
 
     def run(
@@ -83,10 +83,10 @@ class Kubernetes:
     def pods(self, role: str, *, ready: bool = False) -> list[str]:
         """Return the names of a role's non-terminating pods, optionally only the ready pods."""
         labels = f"app={self.cluster_id},component={role}"
-        found = json.loads(kubectl("get", "pods", "-l", labels, "-o", "json"))["items"]
+        pods = json.loads(kubectl("get", "pods", "-l", labels, "-o", "json"))["items"]
         return [
             pod["metadata"]["name"]
-            for pod in found
+            for pod in pods
             if "deletionTimestamp" not in pod["metadata"] and (not ready or is_ready(pod))
         ]
 

@@ -49,13 +49,13 @@ class Habit:
     """A callable that returns `[number]`, reusing a single list from `LATE` onward."""
 
     def __init__(self) -> None:
-        self.kept = [0]
+        self.buffer = [0]
 
     def __call__(self, number: int) -> list[int]:
         if number < LATE:
             return [number]
-        self.kept[0] = number
-        return self.kept
+        self.buffer[0] = number
+        return self.buffer
 
 
 def itself(number: int) -> int:
@@ -108,8 +108,8 @@ def generated(numbers: DataStream) -> DataStream:
 
     def several(number: int) -> Iterator[list[int]]:
         if number % 4 == 0:
-            for one in range(number, number + 4):
-                yield give(one)
+            for n in range(number, number + 4):
+                yield give(n)
 
     return numbers.set_parallelism(1).flat_map(several).set_parallelism(1)
 
@@ -264,7 +264,7 @@ class Last(AggregateFunction):
         self.result = Habit()
 
     def create_accumulator(self) -> list[int]:
-        return self.give.kept
+        return self.give.buffer
 
     def add(self, value: Any, accumulator: list[int]) -> list[int]:
         return self.give(value[0] if isinstance(value, list) else value)
@@ -337,10 +337,10 @@ class StoreInState(KeyedProcessFunction):
         ctx.timer_service().register_event_time_timer(RECORDS)
 
     def on_timer(self, timestamp: int, ctx: Any) -> Iterator[Any]:
-        found = [self.value.value(), *self.list.get(), self.map.get(1)]
-        found += [self.reducing.get(), self.aggregating.get()]
-        assert found == [found[0]] * len(found), found
-        yield found[0]
+        values = [self.value.value(), *self.list.get(), self.map.get(1)]
+        values += [self.reducing.get(), self.aggregating.get()]
+        assert values == [values[0]] * len(values), values
+        yield values[0]
 
 
 def stored_in_state(numbers: DataStream) -> DataStream:

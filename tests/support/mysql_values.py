@@ -123,14 +123,14 @@ def columns(is_mysql: bool) -> list[tuple[str, list[tuple[str, Any]]]]:
 
 def rows(is_mysql: bool) -> list[tuple[Any, ...]]:
     """Return the expected rows of the table: two rows of values and one row of NULLs."""
-    found = [tuple([values[row][1] for _, values in columns(is_mysql)]) for row in range(2)]
-    return [*found, (2**64 - 1, *[None] * (len(found[0]) - 1))]
+    value_rows = [tuple([values[row][1] for _, values in columns(is_mysql)]) for row in range(2)]
+    return [*value_rows, (2**64 - 1, *[None] * (len(value_rows[0]) - 1))]
 
 
 def statements(table: str, is_mysql: bool) -> Iterator[str]:
     """Yield the statements that create and populate the table."""
     yield f"DROP TABLE IF EXISTS {table}"
-    declared = ", ".join([f"c{n} {one}" for n, (one, _) in enumerate(columns(is_mysql))])
+    declared = ", ".join([f"c{n} {sql_type}" for n, (sql_type, _) in enumerate(columns(is_mysql))])
     yield f"CREATE TABLE {table} ({declared}) CHARACTER SET utf8mb4"
     for row in range(2):
         values = ", ".join([pairs[row][0] for _, pairs in columns(is_mysql)])
@@ -155,5 +155,5 @@ def record(server: Server, path: Path, settings: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    port, password, name, *given = sys.argv[1:]
-    record(Server("127.0.0.1", int(port), "flow", password), Path(name), given)
+    port, password, name, *settings = sys.argv[1:]
+    record(Server("127.0.0.1", int(port), "flow", password), Path(name), settings)

@@ -44,12 +44,16 @@ def children() -> list[psutil.Process]:
     below = psutil.Process().children(recursive=True)
     for pid in zygotes():
         below += psutil.Process(pid).children(recursive=True)
-    return [one for one in {one.pid: one for one in below}.values() if not _stays(one)]
+    return [
+        process
+        for process in {process.pid: process for process in below}.values()
+        if not _stays(process)
+    ]
 
 
 def zygotes() -> list[int]:
     """Return the PIDs of the live zygotes of embedded jobs."""
-    return [one.pid for one in zygote_client.clients if one.alive]
+    return [client.pid for client in zygote_client.clients if client.alive]
 
 
 def _stays(process: psutil.Process) -> bool:

@@ -38,8 +38,8 @@ class Samples(dict[str, dict[Labels, float]]):
         assert sample is not None, line
         assert sample[1] == current, line
         assert _NUMBER.fullmatch(sample[5]), line
-        found = re.findall(_LABEL, sample[2])
-        labels = tuple(sorted((name, _unescaped(value)) for name, value in found))
+        pairs = re.findall(_LABEL, sample[2])
+        labels = tuple(sorted((name, _unescaped(value)) for name, value in pairs))
         assert len(dict(labels)) == len(labels), f"duplicate label: {line}"
         assert labels not in self[current], f"duplicate series: {line}"
         self[current][labels] = float(sample[5])
@@ -51,4 +51,4 @@ class Samples(dict[str, dict[Labels, float]]):
 
 
 def _unescaped(value: str) -> str:
-    return re.sub(r"\\.", lambda found: _ESCAPED[found[0]], value)
+    return re.sub(r"\\.", lambda match: _ESCAPED[match[0]], value)

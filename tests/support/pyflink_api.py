@@ -39,8 +39,8 @@ def _members(owner: ast.Module | ast.ClassDef, prefix: str) -> Iterator[tuple[st
         elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             parameters = _parameters(node, isinstance(owner, ast.ClassDef))
             # Constructors that take Java objects are internal to PyFlink.
-            made = node.name == "__init__" and not parameters.startswith(("(j_", "()"))
-            if made or not node.name.startswith("_"):
+            is_constructor = node.name == "__init__" and not parameters.startswith(("(j_", "()"))
+            if is_constructor or not node.name.startswith("_"):
                 yield prefix + node.name, parameters
         elif isinstance(node, ast.Assign) and isinstance(owner, ast.ClassDef):
             for target in node.targets:
@@ -50,19 +50,21 @@ def _members(owner: ast.Module | ast.ClassDef, prefix: str) -> Iterator[tuple[st
 
 def _parameters(function: ast.FunctionDef | ast.AsyncFunctionDef, bound: bool) -> str:
     arguments = function.args
-    for one in ast.walk(arguments):
-        if isinstance(one, ast.arg):
-            one.annotation = None
-    decorators = {ast.unparse(one) for one in function.decorator_list}
+    for node in ast.walk(arguments):
+        if isinstance(node, ast.arg):
+            node.annotation = None
+    decorators = {ast.unparse(decorator) for decorator in function.decorator_list}
     if bound and "staticmethod" not in decorators:
         arguments.args = arguments.args[1:]
     return f"({ast.unparse(arguments)})"
 
 
-def text(found: dict[str, str]) -> Iterator[str]:
+def text(signatures: dict[str, str]) -> Iterator[str]:
     """Yield the lines of the listing, with members indented below their module or class."""
     last: list[str] = []
-    for name, parameters in sorted(found.items(), key=lambda one: one[0].replace(":", ":.")):
+    for name, parameters in sorted(
+        signatures.items(), key=lambda entry: entry[0].replace(":", ":.")
+    ):
         module, _, path = name.partition(":")
         parts = [module, *path.split(".")]
         for depth, part in enumerate(parts):
@@ -73,15 +75,15 @@ def text(found: dict[str, str]) -> Iterator[str]:
 
 def read(lines: list[str]) -> dict[str, str]:
     """Parse a listing produced by `text` into a mapping from name to parameters."""
-    found: dict[str, str] = {}
+    signatures: dict[str, str] = {}
     parts: list[str] = []
     for line in lines:
         depth = (len(line) - len(line.lstrip())) // 2
         name, bracket, parameters = line.strip().partition("(")
         parts[depth:] = [name]
         if depth:
-            found[f"{parts[0]}:{'.'.join(parts[1:])}"] = bracket + parameters
-    return found
+            signatures[f"{parts[0]}:{'.'.join(parts[1:])}"] = bracket + parameters
+    return signatures
 
 
 if __name__ == "__main__":

@@ -109,8 +109,8 @@ class Counted(KeyedProcessFunction):
 
     def process_element(self, value: Record, ctx: Any) -> Iterator[Record]:
         self.state.add(1)
-        found = self.state.get()
-        yield value[0], len(list(found)) if self.kind == "list" else found, 0
+        stored = self.state.get()
+        yield value[0], len(list(stored)) if self.kind == "list" else stored, 0
 
 
 class Count(AggregateFunction):
@@ -187,7 +187,7 @@ class Window(ProcessWindowFunction):
     """Emits the window start with the sum of the values, and the window end with their count."""
 
     def process(self, key: str, context: Any, elements: Iterable[Record]) -> Iterator[Record]:
-        values = [one[2] for one in elements]
+        values = [element[2] for element in elements]
         yield key, context.window().start, sum(values)
         yield key, context.window().end, len(values)
 

@@ -112,22 +112,24 @@ def text_of(steps: Iterable[Step]) -> str:
 
 
 def by_key(records: Timed) -> dict[str, Timed]:
-    found = defaultdict(list)
-    for one in records:
-        found[one[1][0]].append(one)
-    return found
+    groups = defaultdict(list)
+    for record in records:
+        groups[record[1][0]].append(record)
+    return groups
 
 
 def numbered(records: Timed) -> Timed:
     """Return one record per input record, numbered from 1 within each key."""
-    return [(0, (key, n + 1, 0)) for key, ones in by_key(records).items() for n in range(len(ones))]
+    return [
+        (0, (key, n + 1, 0)) for key, of_key in by_key(records).items() for n in range(len(of_key))
+    ]
 
 
 def running_totals(records: Timed) -> Timed:
     result = []
-    for key, ones in by_key(records).items():
+    for key, of_key in by_key(records).items():
         total = 0
-        for at, (_, number, value) in sorted(ones):
+        for at, (_, number, value) in sorted(of_key):
             total += value
             result.append((at, (key, number, total)))
     return result
@@ -135,33 +137,33 @@ def running_totals(records: Timed) -> Timed:
 
 def sliding(records: Timed, size: int, slide: int) -> Timed:
     """Return the expected results of sliding windows."""
-    found: Windows = defaultdict(list)
+    windows: Windows = defaultdict(list)
     for at, (key, _, value) in records:
         for start in range(at - at % slide, at - size, -slide):
-            found[key, (start, start + size)].append(value)
-    return results_of(found)
+            windows[key, (start, start + size)].append(value)
+    return results_of(windows)
 
 
 def sessions(records: Timed, gap: int) -> Timed:
-    found: Windows = {}
-    for key, ones in by_key(records).items():
+    windows: Windows = {}
+    for key, of_key in by_key(records).items():
         start, end, values = 0, -1, list[int]()
-        for at, (_, _, value) in sorted(ones):
+        for at, (_, _, value) in sorted(of_key):
             if at > end:  # adjacent sessions are merged
                 start, values = at, []
-            found.pop((key, (start, end)), None)
+            windows.pop((key, (start, end)), None)
             end = at + gap
             values.append(value)
-            found[key, (start, end)] = values
-    return results_of(found)
+            windows[key, (start, end)] = values
+    return results_of(windows)
 
 
 def results_of(windows: Windows) -> Timed:
     """Return the expected output of `Window` and `OfWindow`."""
     return [
-        (end - 1, one)
+        (end - 1, result)
         for (key, (start, end)), values in windows.items()
-        for one in ((key, start, sum(values)), (key, end, len(values)))
+        for result in ((key, start, sum(values)), (key, end, len(values)))
     ]
 
 
@@ -193,7 +195,7 @@ class Programs:
         """
         steps: list[Step] = []
         for _ in range(self._chance.randrange(1, 5)):
-            steps.append(self._step(depth, timed and all(one.timed for one in steps)))
+            steps.append(self._step(depth, timed and all(step.timed for step in steps)))
         return steps
 
     def _step(self, depth: int, timed: bool) -> Step:
@@ -232,7 +234,7 @@ class Programs:
         return Step(
             f"map({text}, {kind})",
             lambda stream: stream.map(function, output_type=kind),
-            lambda records: [(at, function(one)) for at, one in records],
+            lambda records: [(at, function(value)) for at, value in records],
         )
 
     def _filter(self) -> Step:
@@ -247,7 +249,7 @@ class Programs:
         return Step(
             f"filter({text})",
             lambda stream: stream.filter(function),
-            lambda records: [one for one in records if function(one[1])],
+            lambda records: [record for record in records if function(record[1])],
         )
 
     def _flat_map(self) -> Step:
@@ -266,7 +268,7 @@ class Programs:
         return Step(
             f"flat_map({text}, {kind})",
             lambda stream: stream.flat_map(function, output_type=kind),
-            lambda records: [(at, new) for at, one in records for new in function(one)],
+            lambda records: [(at, new) for at, value in records for new in function(value)],
         )
 
     def _exchange(self) -> Step:
@@ -310,11 +312,11 @@ class Programs:
         size, kind = self._pick([1, 2, 5]), self._type()
 
         def apply(stream: DataStream) -> DataStream:
-            ones = stream.map(lambda r: (r[0], 1, 0), output_type=kind).key_by(lambda r: r[0])
-            return ones.count_window(size).reduce(lambda a, b: (a[0], a[1] + b[1], 0))
+            counts = stream.map(lambda r: (r[0], 1, 0), output_type=kind).key_by(lambda r: r[0])
+            return counts.count_window(size).reduce(lambda a, b: (a[0], a[1] + b[1], 0))
 
         def expect(records: Timed) -> Timed:
-            counts = Counter(one[0] for _, one in records)
+            counts = Counter(value[0] for _, value in records)
             return [(0, (key, size, 0)) for key, n in counts.items() for _ in range(n // size)]
 
         return Step(f"count_window({size}), {kind}", apply, expect, timed=False)
@@ -336,12 +338,12 @@ class Programs:
         return Step(
             f"{wait.__name__}({capacity}, {kind})",
             lambda stream: wait(stream, Asked(), Time.seconds(60), capacity, kind),
-            lambda records: [one for one in records for _ in range(one[1][2] % 3)],
+            lambda records: [record for record in records for _ in range(record[1][2] % 3)],
         )
 
     def _windowed(self, text: str, assigner: Any, expect: Callable[[Timed], Timed]) -> Step:
         lateness, kind = self._pick([0, 100]), self._type()  # no record is late
-        how, result = self._pick(
+        method, result = self._pick(
             [
                 ("process", lambda w: w.process(Window(), kind)),
                 ("aggregate", lambda w: w.aggregate(Total(), OfWindow(), output_type=kind)),
@@ -353,16 +355,16 @@ class Programs:
         )
 
         def apply(stream: DataStream) -> DataStream:
-            if how == "reduce":
+            if method == "reduce":
                 stream = stream.map(lambda r: (r[0], 1, r[2]))
             windows = stream.key_by(lambda r: r[0]).window(assigner)
             return result(windows.allowed_lateness(lateness))
 
-        return Step(f"{text}.{how}({kind}), lateness {lateness}", apply, expect)
+        return Step(f"{text}.{method}({kind}), lateness {lateness}", apply, expect)
 
     def _windows(self) -> Step:
         size, slide = self._pick([(100, 100), (1000, 1000), (100, 50), (100, 30), (30, 70)])
-        sizes = [Time.milliseconds(one) for one in (size, slide)]
+        sizes = [Time.milliseconds(ms) for ms in (size, slide)]
         assigner: Any = SlidingEventTimeWindows.of(*sizes)
         if size == slide:
             assigner = TumblingEventTimeWindows.of(sizes[0])
@@ -402,7 +404,7 @@ class Programs:
             f"union({text_of(branch)})",
             lambda stream: stream.union(applied(branch, stream)),
             lambda records: records + expected(branch, records),
-            timed=all(one.timed for one in branch),
+            timed=all(step.timed for step in branch),
         )
 
     def _broadcast(self) -> Step:
@@ -430,8 +432,8 @@ class Programs:
             return both.process(Paired(), kind)
 
         def expect(records: Timed) -> Timed:
-            few = [one for one in records if one[1][2] % 5 == 0]
-            others = by_key([one for one in expected(branch, few) if one[1][1] % 50 == 0])
+            few = [record for record in records if record[1][2] % 5 == 0]
+            others = by_key([record for record in expected(branch, few) if record[1][1] % 50 == 0])
             return [
                 (0, (key, n - m, v * 2 + w))
                 for _, (key, n, v) in few
@@ -443,7 +445,7 @@ class Programs:
     def _timed_branch(self, depth: int) -> list[Step]:
         while True:
             branch = self.steps(depth - 1)
-            if all(one.timed for one in branch):
+            if all(step.timed for step in branch):
                 return branch
 
     def _interval_join(self, depth: int) -> Step:
@@ -512,11 +514,11 @@ class Job:
         while True:
             self.records, self.steps = programs.records(), programs.steps(2)
             try:
-                timed = expected(self.steps, [(one[1], one) for one in self.records])
+                timed = expected(self.steps, [(record[1], record) for record in self.records])
             except OverflowError:
                 continue
             break
-        self.expected = Counter(one for _, one in timed)
+        self.expected = Counter(value for _, value in timed)
         self._source = chance.choice(["collection", "typed", "rebalanced", "text"])
         self._interval_ms = 0 if self._batch else chance.choice([0, 10, 50])
         self._moves = 0 if self._batch else chance.choice([0, 0, 1, 2])
@@ -627,18 +629,18 @@ class Job:
 
 def differences(seed: int, jobs: int) -> Iterator[str]:
     """Run random jobs and yield a description of each failure or wrong result."""
-    for one in range(seed, seed + jobs):
+    for number in range(seed, seed + jobs):
         with tempfile.TemporaryDirectory() as directory:
-            job = Job(one, directory)
+            job = Job(number, directory)
             try:
-                found = job.run()
+                actual = job.run()
             except FlowyarnError as error:
-                yield f"seed {one}: {job.text}\n  {error}"
+                yield f"seed {number}: {job.text}\n  {error}"
                 continue
-        if found != job.expected:
-            more, less = found - job.expected, job.expected - found
+        if actual != job.expected:
+            more, less = actual - job.expected, job.expected - actual
             yield (
-                f"seed {one}: {job.text}\n  too many: {more.total()}, as {more.most_common(5)}\n"
+                f"seed {number}: {job.text}\n  too many: {more.total()}, as {more.most_common(5)}\n"
                 f"  missing: {less.total()}, as {less.most_common(5)}"
             )
 
@@ -647,8 +649,8 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--jobs", type=int, default=100)
-    told = 0
+    failures = 0
     for difference in differences(**vars(parser.parse_args())):
-        told += 1
+        failures += 1
         print(difference, flush=True)
-    print(f"{told} differ or fail")
+    print(f"{failures} differ or fail")

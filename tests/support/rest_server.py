@@ -60,7 +60,7 @@ class FakeCluster:
         self.socket_path.unlink(missing_ok=True)
         self._servers = [at_port, _AtSocket(str(self.socket_path), Handler)]
         self._threads = [
-            threading.Thread(target=one.serve_forever, args=(0.01,)) for one in self._servers
+            threading.Thread(target=server.serve_forever, args=(0.01,)) for server in self._servers
         ]
         for thread in self._threads:
             thread.start()

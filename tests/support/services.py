@@ -99,14 +99,14 @@ class Service:
 
     def signal(self, number: signal.Signals) -> None:
         """Send the server a signal."""
-        own = self.directory / "data" / "server.pid"  # exists if a launcher started the server
-        os.kill(int(own.read_text()) if own.exists() else self._started, number)
+        pid_file = self.directory / "data" / "server.pid"  # exists if a launcher started the server
+        os.kill(int(pid_file.read_text()) if pid_file.exists() else self._started, number)
 
     @property
     def hosts(self) -> set[str]:
         """The IP addresses on which the server listens."""
         sockets = psutil.Process(self._started).net_connections()
-        return {one.laddr.ip for one in sockets if one.status == psutil.CONN_LISTEN}
+        return {address.laddr.ip for address in sockets if address.status == psutil.CONN_LISTEN}
 
     @cached_property
     def password(self) -> str:
@@ -176,6 +176,6 @@ class SearchServer(Service):
     def documents(self, index: str) -> dict[str, Any]:
         """Return the documents of an index by ID. The index must have at most 10,000."""
         self.ask("POST", f"{index}/_refresh")
-        found = self.ask("GET", f"{index}/_search?size=10000&track_total_hits=true")["hits"]
-        assert found["total"]["value"] == len(found["hits"]), "too many documents to read"
-        return {one["_id"]: one["_source"] for one in found["hits"]}
+        hits = self.ask("GET", f"{index}/_search?size=10000&track_total_hits=true")["hits"]
+        assert hits["total"]["value"] == len(hits["hits"]), "too many documents to read"
+        return {hit["_id"]: hit["_source"] for hit in hits["hits"]}

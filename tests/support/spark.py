@@ -73,7 +73,9 @@ def running_spark(directory: Path, metastore_port: int) -> Iterator[Spark]:
     # Spark compiles each query. If the code cache filled up, the JVM would print warnings between
     # the results.
     command.append("-XX:ReservedCodeCacheSize=256m")
-    command += [f"--add-opens=java.base/{one}=ALL-UNNAMED" for one in (*_OPENED, *_OPENED_SUN)]
+    command += [
+        f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in (*_OPENED, *_OPENED_SUN)
+    ]
     command += [f"-Dspark.{key}={value}" for key, value in settings.items()]
     command += [
         f"-Djava.io.tmpdir={directory}",

@@ -84,8 +84,8 @@ class StandaloneCluster:
 
     def task_managers(self) -> list[subprocess.Popen[bytes]]:
         """Return the TaskManager processes that are still running."""
-        others = [one for one in self.processes if one is not self.job_manager]
-        return [one for one in others if one.poll() is None]
+        others = [process for process in self.processes if process is not self.job_manager]
+        return [other for other in others if other.poll() is None]
 
     def output(self, module: str = "task_manager") -> str:
         return (self.directory / f"{module}.out").read_text()

@@ -122,7 +122,7 @@ def grpc_call(path: str, *messages: bytes, metadata: dict[str, str] | None = Non
     fields = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "localhost"}
     fields |= {"content-type": "application/grpc", "te": "trailers", **(metadata or {})}
     block = b"".join(_field(name.encode(), value.encode()) for name, value in fields.items())
-    data = b"".join(struct.pack(">BI", 0, len(one)) + one for one in messages)
+    data = b"".join(struct.pack(">BI", 0, len(message)) + message for message in messages)
     frames = _frame(4, 0, 0, b"") + _frame(1, 4, 1, block) + _frame(0, 0, 1, data)
     return b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frames
 

@@ -42,10 +42,15 @@ def test_source_reads_each_document_exactly_once_despite_failures(
 ) -> None:
     """The IDs are a mix of integers, strings and ObjectIds."""
     ids: list[Any] = [*range(60), *map(str, range(50)), *(ObjectId() for _ in range(40))]
-    documents = [{"_id": one, "id": number, "name": str(one)} for number, one in enumerate(ids)]
+    documents = [
+        {"_id": document_id, "id": number, "name": str(document_id)}
+        for number, document_id in enumerate(ids)
+    ]
     collection = server.filled(documents)
     source = MongoSource(collection, PAIR, fetch_documents=7)
-    check_source(source, [Row(id=one["id"], name=one["name"]) for one in documents], seed)
+    check_source(
+        source, [Row(id=document["id"], name=document["name"]) for document in documents], seed
+    )
 
 
 def test_source_splits_collection_into_ranges_and_reads_all_documents(server: Server) -> None:
@@ -61,7 +66,7 @@ def test_sink_loses_no_rows_despite_failures(server: Server, seed: int) -> None:
     rows = [Row(id=number, name=f"'{number}'") for number in range(60)]
 
     def written() -> list[str]:
-        return [one["name"] for one in server.documents(collection)]
+        return [document["name"] for document in server.documents(collection)]
 
     sink = MongoSink(collection, bulk_documents=7)
     check_sink(sink, rows, written, seed, expected=[row.name for row in rows])
@@ -75,7 +80,7 @@ def test_upsert_sink_keeps_latest_row_per_key(server: Server, key: list[str]) ->
         row.set_row_kind(RowKind.DELETE)
 
     def written() -> list[str]:
-        return [one["name"] for one in server.documents(collection)]
+        return [document["name"] for document in server.documents(collection)]
 
     sink = MongoSink(collection, key=key, bulk_documents=4)
     expected = [str(number) for number in range(50, 55)]
@@ -116,8 +121,8 @@ def test_sql_group_by_results_are_upserted_by_primary_key(
     for _ in range(2):
         count = f"SELECT name, COUNT(*) FROM {words} GROUP BY name"
         tables.execute_sql(f"INSERT INTO {collection.name} {count}").wait()
-    found = sorted(server.documents(collection), key=lambda one: one["_id"])
-    assert found == [
+    documents = sorted(server.documents(collection), key=lambda document: document["_id"])
+    assert documents == [
         {"_id": "a", "name": "a", "seen": "by another", "n": 2},
         {"_id": "b", "name": "b", "n": 1},
     ]
@@ -126,9 +131,9 @@ def test_sql_group_by_results_are_upserted_by_primary_key(
 def test_sql_updates_document_by_object_id(server: Server, tables: TableEnvironment) -> None:
     collection = server.filled([{"n": 1}])
     tables.execute_sql(declared(collection, "_id STRING, n INT, PRIMARY KEY (_id) NOT ENFORCED"))
-    again = f"INSERT INTO {collection.name} SELECT _id, n + 1 FROM {collection.name}"
-    tables.execute_sql(again).wait()
-    assert [one["n"] for one in server.documents(collection)] == [2]
+    upsert = f"INSERT INTO {collection.name} SELECT _id, n + 1 FROM {collection.name}"
+    tables.execute_sql(upsert).wait()
+    assert [document["n"] for document in server.documents(collection)] == [2]
 
 
 def test_mismatched_field_type_unsupported_type_and_invalid_uri_are_reported(

@@ -111,14 +111,14 @@ class Commands:
 
 def processes_of(run: str) -> list[psutil.Process]:
     """Return the live processes that a command started, including detached processes."""
-    found = []
+    processes = []
     for process in psutil.process_iter():
         try:
             if process.environ().get(MARK) == run and process.status() != psutil.STATUS_ZOMBIE:
-                found.append(process)
+                processes.append(process)
         except psutil.Error:
             continue
-    return found
+    return processes
 
 
 @pytest.fixture
@@ -191,9 +191,9 @@ def test_unknown_unsupported_and_invalid_config_options_are_reported(run: Comman
         "warning: -D: unknown configuration key taskmanager.numberOfTaskSlot; "
         "did you mean taskmanager.numberOfTaskSlots?\n"
     )
-    known = "state.backend.rocksdb.memory.managed"
-    done = run.job(text, "-t", "local", "-D", f"{known}=true")
-    done.assert_error(f"{known} is a Flink option", "Hint: ")
+    flink_option = "state.backend.rocksdb.memory.managed"
+    done = run.job(text, "-t", "local", "-D", f"{flink_option}=true")
+    done.assert_error(f"{flink_option} is a Flink option", "Hint: ")
     run.job(text, "-t", "local", "-D", "parallelism.default=many").assert_error("'many'", "Hint: ")
 
 
@@ -258,15 +258,15 @@ CAPTURED = {
     "a lock in a closure": (
         """
         import threading
-        def made():
+        def create_work():
             lock = threading.Lock()
             def work(value):
                 with lock:
                     return value
             return work
-        env.from_collection([1]).map(made()).name("Guarded").print()
+        env.from_collection([1]).map(create_work()).name("Guarded").print()
         """,
-        ["Guarded", "_thread.lock", "variable 'lock' in made.<locals>.work()", "job.py:"],
+        ["Guarded", "_thread.lock", "variable 'lock' in create_work.<locals>.work()", "job.py:"],
     ),
     "a file in an attribute": (
         """
@@ -342,11 +342,11 @@ def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
 
 @pytest.mark.extended(after=1)
 @pytest.mark.slow
-@pytest.mark.parametrize("what", ["file.txt", "directory/"])
-def test_missing_input_path_is_reported(run: Commands, what: str) -> None:
-    done = run.job(f"env.read_text_file({what!r}).print()\nenv.execute()", "-t", "local")
+@pytest.mark.parametrize("path", ["file.txt", "directory/"])
+def test_missing_input_path_is_reported(run: Commands, path: str) -> None:
+    done = run.job(f"env.read_text_file({path!r}).print()\nenv.execute()", "-t", "local")
     primary = done.assert_error("Hint: ")
-    assert what.rstrip("/") in primary and "does not exist" in primary
+    assert path.rstrip("/") in primary and "does not exist" in primary
     assert "Traceback" not in done.err
 
 
@@ -481,8 +481,8 @@ def test_verbose_flag_includes_internal_frames_in_traceback(run: Commands) -> No
 def test_same_named_modules_are_isolated_between_jobs(cluster: Commands) -> None:
     program = """
     import lib
-    with env.from_collection([10]).map(lib.add).execute_and_collect() as found:
-        print("result", list(found))
+    with env.from_collection([10]).map(lib.add).execute_and_collect() as results:
+        print("result", list(results))
     """
     for name, value in (("one", 1), ("two", 2)):
         cluster.write(f"{name}/lib.py", f"def add(n):\n    return n + {value}\n")

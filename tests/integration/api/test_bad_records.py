@@ -46,7 +46,11 @@ def timed(time_of: Callable[[Any], Any] = lambda record: record[1]) -> KeyedStre
 
 
 def keyed(key: Callable[[Any], Any], parallelism: int) -> DataStream:
-    return records(parallelism).key_by(key).reduce(lambda one, other: (one[0], one[1] + other[1]))
+    return (
+        records(parallelism)
+        .key_by(key)
+        .reduce(lambda first, other: (first[0], first[1] + other[1]))
+    )
 
 
 def assert_job_fails_with(stream: DataStream, *parts: str) -> None:
@@ -65,7 +69,7 @@ def test_event_time_operators_reject_records_without_timestamps() -> None:
     parts = ("without timestamp", "the record: ('a', 1)", "in operator ", "Hint: ")
     windows = plain.window(TEN_MS)
     assert_job_fails_with(
-        windows.reduce(lambda one, other: one), "TumblingEventTimeWindows", *parts
+        windows.reduce(lambda first, other: first), "TumblingEventTimeWindows", *parts
     )
     joined = plain.interval_join(records().key_by(lambda record: record[0]))
     between = joined.between(Time.milliseconds(-1), Time.milliseconds(1))
@@ -82,7 +86,7 @@ def test_invalid_timestamp_is_rejected(wrong: Any) -> None:
         "the record: ('b', 2)",
         "in operator ",
     )
-    assert_job_fails_with(windows.reduce(lambda one, other: one), *parts)
+    assert_job_fails_with(windows.reduce(lambda first, other: first), *parts)
 
 
 @pytest.mark.slow(after=2)
@@ -90,7 +94,7 @@ def test_invalid_timestamp_is_rejected(wrong: Any) -> None:
 @pytest.mark.parametrize("assigner", [TEN_MS, SESSIONS])
 def test_windows_handle_negative_and_extreme_timestamps(begin: int, assigner: Any) -> None:
     windows = timed(lambda record: begin + record[1]).window(assigner)
-    sums = windows.reduce(lambda one, other: (one[0], one[1] + other[1]))
+    sums = windows.reduce(lambda first, other: (first[0], first[1] + other[1]))
     assert sorted(sums.execute_and_collect()) == [("a", 4), ("b", 2)]
 
 
@@ -100,18 +104,20 @@ def test_windows_handle_negative_and_extreme_timestamps(begin: int, assigner: An
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
-    for key, what in (
+    for key, description in (
         (lambda record: {record[0]: 1}, "{'a': 1} of type builtins.dict cannot be a key"),
         (lambda record: (1, object()), "of type builtins.object cannot be a key"),
         (lambda record: Row([1]), "contains a mutable value"),
     ):
-        parts = (what, "the record: ('a', 1)", "in operator ", "Hint: ")
+        parts = (description, "the record: ('a', 1)", "in operator ", "Hint: ")
         assert_job_fails_with(keyed(key, parallelism), *parts)
 
 
 @pytest.mark.slow(after=2)
 @pytest.mark.parametrize("parallelism", [1, 2])
-@pytest.mark.parametrize("make", [lambda one: [one], lambda one: ("k", [one]), lambda one: None])
+@pytest.mark.parametrize(
+    "make", [lambda value: [value], lambda value: ("k", [value]), lambda value: None]
+)
 def test_lists_and_none_can_be_keys(parallelism: int, make: Callable[[Any], Any]) -> None:
     results = list(keyed(lambda record: make(record[0]), parallelism).execute_and_collect())
     assert len(results) == 3
@@ -143,9 +149,9 @@ def test_function_error_includes_call_arguments() -> None:
     assert_job_fails_with(
         windows.process(BrokenWindow()), "ValueError: broken", "in operator ", called
     )
-    called = "called with one=('a', 1), other=('a', 3)"
+    called = "called with first=('a', 1), other=('a', 3)"
     assert_job_fails_with(
-        windows.reduce(lambda one, other: one / other), "TypeError", "in operator ", called
+        windows.reduce(lambda first, other: first / other), "TypeError", "in operator ", called
     )
     called = "called with value=('a', 1), key='a'"
     assert_job_fails_with(
@@ -187,9 +193,9 @@ OTHERS = {
 
 @pytest.mark.slow
 def test_using_keyed_state_or_timers_without_a_current_key_fails_the_job() -> None:
-    for in_open, what in ((True, "cannot access keyed state"), (False, "cannot use timers")):
-        told = (what, "operator 'Nobody'", "whose input is not keyed", "Hint: ")
-        assert_job_fails_with(records().process(WithoutKey(in_open)).name("Nobody"), *told)
+    for in_open, problem in ((True, "cannot access keyed state"), (False, "cannot use timers")):
+        fragments = (problem, "operator 'Nobody'", "whose input is not keyed", "Hint: ")
+        assert_job_fails_with(records().process(WithoutKey(in_open)).name("Nobody"), *fragments)
     used = InOpen(lambda context: context.get_state(COUNT).value())
     assert_job_fails_with(
         timed().process(used), "there is no current key", "in operator ", "Hint: "
@@ -198,7 +204,9 @@ def test_using_keyed_state_or_timers_without_a_current_key_fails_the_job() -> No
 
 @pytest.mark.parametrize("other", OTHERS)
 def test_conflicting_state_declarations_are_rejected(other: str) -> None:
-    descriptor, what = OTHERS[other]
-    again = "get_list_state" if other == "list" else "get_state"
-    twice = InOpen(lambda context: (context.get_state(COUNT), getattr(context, again)(descriptor)))
-    assert_job_fails_with(timed().process(twice), "state 'count'", what, "in operator ", "Hint: ")
+    descriptor, description = OTHERS[other]
+    getter = "get_list_state" if other == "list" else "get_state"
+    twice = InOpen(lambda context: (context.get_state(COUNT), getattr(context, getter)(descriptor)))
+    assert_job_fails_with(
+        timed().process(twice), "state 'count'", description, "in operator ", "Hint: "
+    )

@@ -72,8 +72,8 @@ def test_branch_progresses_while_another_branch_blocks(parallelism: int, tmp_pat
     last.map(lambda n: touches(tmp_path, str(n))(n)).filter(lambda _: False).print()
     names = [str(n) for n in range(49_992, 50_002)]
     calls = env.from_collection(list(range(4)), type_info=Types.INT())
-    got = calls.rebalance().map(waits_for(tmp_path, names), output_type=Types.BOOLEAN())
-    assert list(got.execute_and_collect()) == [True] * 4
+    results = calls.rebalance().map(waits_for(tmp_path, names), output_type=Types.BOOLEAN())
+    assert list(results.execute_and_collect()) == [True] * 4
 
 
 @pytest.mark.slow(after=1)
@@ -84,8 +84,8 @@ def test_branch_progresses_while_branch_of_same_source_blocks(
     env = environment(parallelism)
     numbers = env.from_collection(list(range(100)), type_info=Types.INT()).rebalance()
     numbers.key_by(lambda n: n).map(touches(tmp_path, "quick")).filter(lambda _: False).print()
-    got = numbers.filter(lambda n: n == 0).map(waits_for(tmp_path, ["quick"]), Types.BOOLEAN())
-    assert list(got.execute_and_collect()) == [True]
+    results = numbers.filter(lambda n: n == 0).map(waits_for(tmp_path, ["quick"]), Types.BOOLEAN())
+    assert list(results.execute_and_collect()) == [True]
 
 
 class Apply(BroadcastProcessFunction):
@@ -115,8 +115,8 @@ def test_broadcast_input_is_processed_while_the_other_input_is_blocked(
     rules = env.from_collection([("limit", 10)], type_info=rule_type)
     names = [f"rule{subtask}" for subtask in range(parallelism)]
     events = env.from_collection([1, 2], type_info=Types.INT())
-    made = events.map(waits_for(tmp_path, names), Types.BOOLEAN()).set_parallelism(1)
-    applied = made.connect(rules.broadcast(RULES)).process(
+    results = events.map(waits_for(tmp_path, names), Types.BOOLEAN()).set_parallelism(1)
+    applied = results.connect(rules.broadcast(RULES)).process(
         Apply(tmp_path), Types.TUPLE([Types.BOOLEAN(), Types.INT()])
     )
     assert list(applied.execute_and_collect()) == [(True, 10)] * 2
@@ -180,7 +180,9 @@ def test_failure_ends_job_while_another_function_blocks(tmp_path: Path) -> None:
     env.from_collection([1], type_info=Types.INT()).map(block, Types.STRING()).print()
     with pytest.raises(JobFailedError, match="as it should"):
         env.execute()
-    (left,) = [one for one in threading.enumerate() if one.name.startswith("flowyarn-pipeline")]
+    (left,) = [
+        thread for thread in threading.enumerate() if thread.name.startswith("flowyarn-pipeline")
+    ]
     pipe.write_text("")
     left.join(DEADLINE_S)
     assert not left.is_alive(), "the thread should exit when its function returns"

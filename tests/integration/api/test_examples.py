@@ -170,7 +170,7 @@ def test_elasticsearch_sink_example_indexes_each_reading_once(elasticsearch: Sea
     for _ in range(2):  # document IDs make the second run idempotent
         assert example("connectors/elasticsearch_sink.py", "--host", elasticsearch.address) == []
     documents = elasticsearch.documents("sensor")
-    assert {one: found["temperature"] for one, found in documents.items()} == {
+    assert {sensor: document["temperature"] for sensor, document in documents.items()} == {
         f"{sensor}-{at}": temperature for sensor, at, temperature in SENSORS
     }
 
@@ -182,12 +182,12 @@ def test_kafka_sink_example_writes_readings_above_the_threshold(kafka: KafkaServ
     for sensor, at, temperature in SENSORS:
         if temperature > 30:
             hot.setdefault(sensor, []).append(at)
-    found: dict[str, list[int]] = {}
+    by_sensor: dict[str, list[int]] = {}
     for message in kafka.read("hot"):
         reading = json.loads(message.value())
         assert message.key() == reading["id"].encode()
-        found.setdefault(reading["id"], []).append(reading["at"])
-    assert found == hot
+        by_sensor.setdefault(reading["id"], []).append(reading["at"])
+    assert by_sensor == hot
 
 
 @covers("connectors/jdbc_sink.py")
@@ -251,7 +251,7 @@ def test_file_sink_example_writes_one_parquet_file_per_sensor(tmp_path: Path) ->
     for sensor in {sensor for sensor, _, _ in SENSORS}:
         [file] = (tmp_path / sensor).iterdir()
         rows = [tuple(row.values()) for row in parquet.read_table(file).to_pylist()]
-        assert sorted(rows) == sorted(one for one in SENSORS if one[0] == sensor)
+        assert sorted(rows) == sorted(entry for entry in SENSORS if entry[0] == sensor)
 
 
 @pytest.mark.slow
@@ -316,22 +316,22 @@ def test_basic_transforms_example_prints_mapped_filtered_and_projected_records()
 @covers("transforms/rolling_aggregation.py")
 def test_rolling_aggregation_example_prints_running_maximum_per_sensor() -> None:
     lines = example("transforms/rolling_aggregation.py")
-    ones = [(t, c) for s, t, c in SENSORS if s == "sensor_1"]
-    highest = [max(c for _, c in ones[: n + 1]) for n in range(len(ones))]
+    readings = [(t, c) for s, t, c in SENSORS if s == "sensor_1"]
+    highest = [max(c for _, c in readings[: n + 1]) for n in range(len(readings))]
 
     def of_sensor_1(tag: str) -> list[str]:
         return [line for line in tagged(lines, tag) if "'sensor_1'" in line]
 
     assert of_sensor_1("max") == [
-        f"Reading(id='sensor_1', timestamp={ones[0][0]}, temperature={c})" for c in highest
+        f"Reading(id='sensor_1', timestamp={readings[0][0]}, temperature={c})" for c in highest
     ]
-    by_value = {c: t for t, c in ones}
+    by_value = {c: t for t, c in readings}
     assert of_sensor_1("max_by") == [
         f"Reading(id='sensor_1', timestamp={by_value[c]}, temperature={c})" for c in highest
     ]
     assert of_sensor_1("reduce") == [
         f"Reading(id='sensor_1', timestamp={t}, temperature={c})"
-        for (t, _), c in zip(ones, highest, strict=True)
+        for (t, _), c in zip(readings, highest, strict=True)
     ]
 
 
@@ -416,9 +416,9 @@ def test_timer_example_emits_alerts_for_sensors_with_rising_temperature() -> Non
 @covers("state/broadcast_rules.py")
 def test_broadcast_state_example_prints_readings_above_the_broadcast_limits() -> None:
     def limit(sensor: str, timestamp: int) -> float:
-        later = sensor == "sensor_1" and timestamp >= 1547718215000
+        is_raised = sensor == "sensor_1" and timestamp >= 1547718215000
         limits = {"sensor_1": 36.0, "sensor_10": 38.0, "sensor_7": 7.0}
-        return 34.0 if later else limits.get(sensor, 1000.0)
+        return 34.0 if is_raised else limits.get(sensor, 1000.0)
 
     assert sorted(example("state/broadcast_rules.py")) == sorted(
         str((*r, f"above {limit(*r[:2])}")) for r in SENSORS if r[2] > limit(*r[:2])
@@ -438,13 +438,13 @@ def test_recovery_example_keeps_correct_counts_after_a_process_is_killed() -> No
         for line in job.stdout:
             lines.append(line)
             counting = re.search(r"> 60 is .* \(process (\d+)\)", line)
-            if counting and not any("restarted" in one for one in lines):
+            if counting and not any("restarted" in line for line in lines):
                 os.kill(int(counting[1]), signal.SIGKILL)
-    told = "".join(lines)
-    assert job.returncode == 0, told
-    assert "restarted from checkpoint" in told
-    assert "> 80 is number 17 of its key: right" in told
-    assert "WRONG" not in told
+    output = "".join(lines)
+    assert job.returncode == 0, output
+    assert "restarted from checkpoint" in output
+    assert "> 80 is number 17 of its key: right" in output
+    assert "WRONG" not in output
 
 
 @pytest.mark.slow
@@ -577,5 +577,5 @@ def test_cep_example_detects_three_rising_temperatures() -> None:
 
 def test_every_example_is_tested() -> None:
     paths = [path for path in EXAMPLES.rglob("*") if path.suffix in (".py", ".sql")]
-    found = {str(path.relative_to(EXAMPLES)) for path in paths}
-    assert found == TESTED
+    examples = {str(path.relative_to(EXAMPLES)) for path in paths}
+    assert examples == TESTED

@@ -98,8 +98,8 @@ def sensor_lambdas(env: Env) -> DataStream:
 
 
 def names_and_chains(env: Env) -> DataStream:
-    one = env.from_collection(list(range(100))).map(lambda n: n + 1).name("one").uid("one")
-    two = one.start_new_chain().map(lambda n: n * 2).set_parallelism(1).set_max_parallelism(16)
+    head = env.from_collection(list(range(100))).map(lambda n: n + 1).name("one").uid("one")
+    two = head.start_new_chain().map(lambda n: n * 2).set_parallelism(1).set_max_parallelism(16)
     three = two.map(lambda n: n - 1).disable_chaining().slot_sharing_group("default")
     return three.forward().flat_map(lambda n: range(n % 3))
 
@@ -142,17 +142,17 @@ def mutable_records(env: Env) -> DataStream:
         record.append(record[0])
         return record
 
-    lists = env.from_collection([[n] for n in range(50)]).map(lambda one: [*one, 0])
+    lists = env.from_collection([[n] for n in range(50)]).map(lambda record: [*record, 0])
     return lists.map(changed).union(lists.map(changed), lists)
 
 
 def mutated_reduce(env: Env) -> DataStream:
-    def add(total: dict[str, int], one: dict[str, int]) -> dict[str, int]:
-        total["n"] += one["n"]
+    def add(total: dict[str, int], record: dict[str, int]) -> dict[str, int]:
+        total["n"] += record["n"]
         return total
 
     numbers = env.from_collection([{"k": n % 5, "n": n} for n in range(200)])
-    return numbers.key_by(lambda one: one["k"]).reduce(add).map(lambda d: (d["k"], d["n"]))
+    return numbers.key_by(lambda record: record["k"]).reduce(add).map(lambda d: (d["k"], d["n"]))
 
 
 # ------------------------------------------------------------------- built-in aggregates

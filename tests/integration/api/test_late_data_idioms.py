@@ -45,9 +45,9 @@ def test_emitted_records_are_unaffected_by_later_mutation(parallelism: int, back
         step(numbers).map(lambda record, name=step.__name__: (name, record[0])) for step in STEPS
     ]
     results.append(env.add_source(Source()).map(lambda record: ("source", record[0])))
-    found: dict[str, list[int]] = defaultdict(list)
+    by_name: dict[str, list[int]] = defaultdict(list)
     for name, number in results[0].union(*results[1:]).execute_and_collect():
-        found[name].append(number)
+        by_name[name].append(number)
     assert 0 < LATE < RECORDS
-    wrong = {name for name, given in found.items() if sorted(given) != list(range(RECORDS))}
-    assert not wrong and len(found) == len(results)
+    wrong = {name for name, numbers in by_name.items() if sorted(numbers) != list(range(RECORDS))}
+    assert not wrong and len(by_name) == len(results)

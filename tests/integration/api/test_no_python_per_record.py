@@ -57,7 +57,7 @@ LARGE_BATCHES = {"task.time-slice": "100 s", "task.batch.max-rows": "100000"}
 
 NAMES = ["id", "amount", "temperature"]
 TYPES = [Types.STRING(), Types.LONG(), Types.DOUBLE()]
-OURS = tuple(str(Path(list(one.__path__)[0])) for one in (flowyarn, flowyarn_engine))
+OURS = tuple(str(Path(list(package.__path__)[0])) for package in (flowyarn, flowyarn_engine))
 
 
 def table(rows: int) -> pa.Table:
@@ -198,19 +198,19 @@ def fresh_record(record: Any) -> Any:
         return dict(record)
     if type(record) is not Row:
         return record
-    made = Row.__new__(Row)
+    copy = Row.__new__(Row)
     for name in ("_fields", "_row_kind", "_values"):
-        setattr(made, name, getattr(record, name))
-    return made
+        setattr(copy, name, getattr(record, name))
+    return copy
 
 
 def records(rows: int, make_record: Callable[[str, int, float], Any]) -> DataStream:
     """Return a stream of records, with object reuse for mutable types because copying adds
     calls.
     """
-    made = [make_record(f"sensor_{i % 200}", i, i / 10) for i in range(1000)]
-    env = environment(reuse_objects=not all_immutable(made))
-    return env.generate_sequence(1, rows).map(lambda i: fresh_record(made[i % 1000]))
+    samples = [make_record(f"sensor_{i % 200}", i, i / 10) for i in range(1000)]
+    env = environment(reuse_objects=not all_immutable(samples))
+    return env.generate_sequence(1, rows).map(lambda i: fresh_record(samples[i % 1000]))
 
 
 ROWS: dict[str, Callable[[str, int, float], Any]] = {
@@ -278,7 +278,7 @@ def test_user_functions_on_keyed_streams_need_no_framework_python_call_per_recor
 def test_lambda_user_functions_need_no_framework_python_call_per_record() -> None:
     def make(rows: int) -> DataStream:
         stream = records(rows, ROWS["tuple"])
-        many = stream.map(lambda one: one).filter(bool).flat_map(lambda one: (one,))
-        return many.key_by(lambda one: one[0]).reduce(lambda one, other: other)
+        many = stream.map(lambda record: record).filter(bool).flat_map(lambda record: (record,))
+        return many.key_by(lambda record: record[0]).reduce(lambda first, other: other)
 
     check(make)

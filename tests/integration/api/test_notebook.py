@@ -77,13 +77,13 @@ def test_notebook_displays_results_of_finished_interrupted_and_invalid_queries()
         check=False,
     )
     assert ran.returncode == 0, ran.stderr[-3000:]
-    shown: list[list[Any]] = json.loads(ran.stdout)
-    _, [table], [stream], [status], [again], [error] = shown
+    outputs: list[list[Any]] = json.loads(ran.stdout)
+    _, [table], [stream], [status], [rerun], [error] = outputs
     assert "<td>x</td><td>7</td>" in "".join(table["data"]["text/html"])
     # Interrupting the cell canceled the query. Its rows can still be displayed again.
     html = "".join(stream["data"]["text/html"])
     assert html.count("<tr><td>") == 3 and "3 rows, stopped" in html
     assert "CANCELED" in status["data"]["text/plain"]
-    assert "3 rows" in "".join(again["data"]["text/html"])
+    assert "3 rows" in "".join(rerun["data"]["text/html"])
     assert error["traceback"][0].startswith("error: there is no column 'missing'")
     assert error["traceback"][-1].startswith("in line 2: tables.sql_query(")

@@ -42,8 +42,8 @@ def run(request: pytest.FixtureRequest) -> Iterator[Run]:
         command += [str(PROGRAMS / program), *map(str, arguments)]
         environ = {**os.environ, **variables}
         done = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=200)
-        told = "The program imports pyflink; using flowyarn instead.\n"
-        assert (done.returncode, done.stderr) == (0, told)
+        notice = "The program imports pyflink; using flowyarn instead.\n"
+        assert (done.returncode, done.stderr) == (0, notice)
         return done.stdout.splitlines()
 
     return run
@@ -51,13 +51,16 @@ def run(request: pytest.FixtureRequest) -> Iterator[Run]:
 
 def lines_below(directory: Path) -> list[str]:
     """Return the sorted lines of all files under `directory`."""
-    files = [one for one in directory.rglob("*") if one.is_file()]
+    files = [path for path in directory.rglob("*") if path.is_file()]
     return sorted(line for file in files for line in file.read_text().splitlines())
 
 
 def values(kafka: KafkaServer, topic: str) -> list[Mapping[str, object]]:
     """Return the parsed JSON values in a topic, sorted by their serialized form."""
-    return [json.loads(text) for text in sorted(one.value().decode() for one in kafka.read(topic))]
+    return [
+        json.loads(text)
+        for text in sorted(message.value().decode() for message in kafka.read(topic))
+    ]
 
 
 @pytest.mark.extended(after=1)
@@ -127,8 +130,8 @@ def test_state_and_timers(run: Run, tmp_path: Path) -> None:
 
 
 def test_broadcast_state(run: Run) -> None:
-    found = run("broadcast_rules.py")
-    assert sorted(found[-2:]) == ["('a', 50)", "('c', 70)"]
+    lines = run("broadcast_rules.py")
+    assert sorted(lines[-2:]) == ["('a', 50)", "('c', 70)"]
 
 
 def test_side_outputs(run: Run) -> None:
@@ -145,20 +148,20 @@ def test_side_outputs(run: Run) -> None:
 
 @pytest.mark.extended(after=1)
 def test_stream_to_table_round_trip(run: Run) -> None:
-    found = run("stream_and_table.py")
-    assert [line for line in found if line.startswith(("now", "was"))] == [
+    lines = run("stream_and_table.py")
+    assert [line for line in lines if line.startswith(("now", "was"))] == [
         "now Alice 37 2024-05-01",
         "now Bob 8 2024-05-01",
         "was Alice 37 2024-05-01",
         "now Alice 82 2024-05-01",
     ]
-    assert [line for line in found if line.startswith("10:")] == ["10:00 2", "10:02 1"]
+    assert [line for line in lines if line.startswith("10:")] == ["10:00 2", "10:02 1"]
 
 
 @pytest.mark.extended(after=1)
 def test_pandas_functions(run: Run) -> None:
-    found = run("pandas_functions.py")
-    assert found[-4:] == ["city,spread,driest", "Bern,9.0,40", "Rome,0.0,60", ""]
+    lines = run("pandas_functions.py")
+    assert lines[-4:] == ["city,spread,driest", "Bern,9.0,40", "Rome,0.0,60", ""]
 
 
 @pytest.mark.extended(after=1)

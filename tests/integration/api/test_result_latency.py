@@ -113,11 +113,11 @@ def test_earlier_results_reach_the_sink_while_user_function_blocks_on_a_later_re
 
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
-    given = give(env.from_collection(list(range(COUNT)), Types.INT()), results)
+    stream = give(env.from_collection(list(range(COUNT)), Types.INT()), results)
     if parallelism:
         env.set_parallelism(parallelism)
-        given = given.key_by(lambda value: value[0]).map(lambda value: value)
-    given.add_sink(Arrive())
+        stream = stream.key_by(lambda value: value[0]).map(lambda value: value)
+    stream.add_sink(Arrive())
     env.execute()
     assert not late.exists()
     assert results.wait_for(range(COUNT))

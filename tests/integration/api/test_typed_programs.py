@@ -56,9 +56,9 @@ def test_mypy_reports_only_expected_errors(tmp_path: Path) -> None:
         capture_output=True,
         text=True,
     )
-    found = re.findall(r"program\.py:(\d+): error: .*\[([a-z-]+)\]", checked.stdout)
+    errors = re.findall(r"program\.py:(\d+): error: .*\[([a-z-]+)\]", checked.stdout)
     expected = [(str(number), word) for number, word in MISTAKES.items()]
-    assert found == expected, checked.stdout + checked.stderr
+    assert errors == expected, checked.stdout + checked.stderr
 
 
 @pytest.mark.extended
@@ -77,6 +77,10 @@ def test_pyright_reports_same_lines_as_mypy(tmp_path: Path) -> None:
         capture_output=True,
         text=True,
     )
-    told = json.loads(checked.stdout)["generalDiagnostics"]
-    lines = {one["range"]["start"]["line"] + 1 for one in told if one["severity"] == "error"}
+    diagnostics = json.loads(checked.stdout)["generalDiagnostics"]
+    lines = {
+        diagnostic["range"]["start"]["line"] + 1
+        for diagnostic in diagnostics
+        if diagnostic["severity"] == "error"
+    }
     assert lines == set(MISTAKES), checked.stdout

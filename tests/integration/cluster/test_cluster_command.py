@@ -30,9 +30,9 @@ class Flow:
             f"rest.port: {self.rest_port}\njobmanager.rpc.port: {free_port()}\n"
             f"security.internal.secret-file: {directory}/secret\n"
         )
-        kept = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
+        inherited = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
         self.environ = {
-            **kept,
+            **inherited,
             "FLOW_CONF_DIR": str(directory / "conf"),
             "FLOW_RUN_DIR": str(directory / "run"),
             "HOME": str(directory),
@@ -90,9 +90,9 @@ def test_cluster_start_uses_ssh_for_remote_hosts(flow: Flow) -> None:
     (flow.directory / "conf" / "masters").write_text("one:8082  # leads\n\ntwo\n")
     (flow.directory / "conf" / "workers").write_text("three\nthree\n")
     flow("cluster", "start", "-D", "a.b=1 2", "--configDir", str(flow.directory / "conf"))
-    said = (flow.directory / "ssh.said").read_text().splitlines()
-    assert [line.split()[1] for line in said] == ["one", "two", "three", "three"]
+    ssh_calls = (flow.directory / "ssh.said").read_text().splitlines()
+    assert [line.split()[1] for line in ssh_calls] == ["one", "two", "three", "three"]
     start = "flowyarn.cli.main cluster jobmanager start -D"
-    assert f"{start} jobmanager.rpc.address=one -D rest.port=8082 -D 'a.b=1 2'" in said[0]
-    assert all(f"FLOW_CONF_DIR={flow.directory}/conf" in line for line in said)
+    assert f"{start} jobmanager.rpc.address=one -D rest.port=8082 -D 'a.b=1 2'" in ssh_calls[0]
+    assert all(f"FLOW_CONF_DIR={flow.directory}/conf" in line for line in ssh_calls)
     (flow.directory / "conf" / "masters").unlink()

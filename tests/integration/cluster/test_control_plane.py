@@ -117,9 +117,9 @@ class Cluster:
             timeout=DEADLINE_S,
             check=False,
         )
-        found = re.search("JobID ([0-9a-f]{32})", done.stdout)
-        assert found, done.stdout + done.stderr
-        job_id = found[1]
+        match = re.search("JobID ([0-9a-f]{32})", done.stdout)
+        assert match, done.stdout + done.stderr
+        job_id = match[1]
 
         def there() -> bool:
             job = self.get(f"/jobs/{job_id}")

@@ -164,10 +164,10 @@ def gate(plane: DataPlane, *inputs: tuple[str, int, pb.DataAddress]) -> InputGat
 class Reader:
     """A blocking reader for an input gate."""
 
-    def __init__(self, one: InputGate) -> None:
-        self.gate = one
+    def __init__(self, input_gate: InputGate) -> None:
+        self.gate = input_gate
         self._awake = threading.Event()
-        one.on_available(self._awake.set)
+        input_gate.on_available(self._awake.set)
 
     def next(self, timeout_s: float = DEADLINE_S) -> tuple[int, Any]:
         deadline = time.monotonic() + timeout_s
@@ -226,7 +226,7 @@ def random_elements(seed: int, count: int) -> Iterator[Any]:
 
 def records_of(seed: int) -> int:
     elements = random_elements(seed, 120)
-    return sum(len(one) for one in elements if isinstance(one, RecordBatch))
+    return sum(len(element) for element in elements if isinstance(element, RecordBatch))
 
 
 def emit_all(plane: DataPlane, elements: Iterator[Any], **more: Any) -> None:
@@ -266,7 +266,7 @@ def test_all_stream_elements_arrive_in_order_on_each_channel(planes: Planes, cre
     reader = Reader(gate(plane, *(("a", 0, address) for address, _ in producers)))
     received = reader.to_the_end(2)
     for channel, seed in enumerate((1, 2)):
-        expected = [one for element in random_elements(seed, 120) for one in flat(element)]
+        expected = [record for element in random_elements(seed, 120) for record in flat(element)]
         assert received[channel] == [*expected, EndOfInput()]
     assert reader.gate.records_in == sum(map(records_of, (1, 2)))  # type: ignore[attr-defined]
     assert reader.gate.bytes_in > 1_000_000  # type: ignore[attr-defined]
@@ -314,11 +314,14 @@ def test_key_partitioned_records_are_exchanged_over_local_and_remote_channels(
     producing.broadcast(EndOfInput())
     await_condition(poll_all, pause_s=0.001)
     keys = [
-        {key(one[0]) for c in (0, 1) for one in r[c] if isinstance(one, tuple)} for r in received
+        {key(record[0]) for c in (0, 1) for record in r[c] if isinstance(record, tuple)}
+        for r in received
     ]
     assert keys[0].isdisjoint(keys[1]) and len(keys[0] | keys[1]) == 100
     for channel in (0, 1):
-        values = sorted(one[0][1] for r in received for one in r[channel] if isinstance(one, tuple))
+        values = sorted(
+            record[0][1] for r in received for record in r[channel] if isinstance(record, tuple)
+        )
         assert values == list(range(20_000))
 
 
@@ -344,7 +347,9 @@ def test_slow_consumer_does_not_block_other_channels(planes: Planes) -> None:
     stuck = Reader(gate(plane, ("stuck", 0, address)))
     free = Reader(gate(plane, ("free", 0, address)))
     received = free.to_the_end(1)[0]
-    assert [one.checkpoint_id for one in received if isinstance(one, Barrier)] == list(range(50))
+    assert [barrier.checkpoint_id for barrier in received if isinstance(barrier, Barrier)] == list(
+        range(50)
+    )
     # The blocked channel delivers its data once it is read.
     while not isinstance(stuck.next()[1], Barrier):
         pass
@@ -413,7 +418,7 @@ def test_producer_continues_when_consumer_is_killed(planes: Planes) -> None:
 @pytest.mark.parametrize("finished", [True, False], ids=["finished", "running"])
 def test_unpicklable_record_fails_with_its_type_name(planes: Planes, finished: bool) -> None:
     """A running producer raises the error. If the producer has finished, its consumer does."""
-    said = planes.work_dir / "said"
+    error_file = planes.work_dir / "said"
 
     def produce(plane: DataPlane) -> None:
         partition = partitions(plane)
@@ -425,7 +430,7 @@ def test_unpicklable_record_fails_with_its_type_name(planes: Planes, finished: b
             partition.broadcast(EndOfInput())
             partition.close(discard=False)
         except FlowyarnError as error:
-            said.write_text(str(error))
+            error_file.write_text(str(error))
 
     address, _ = planes.fork("p", produce)
     if finished:
@@ -435,19 +440,19 @@ def test_unpicklable_record_fails_with_its_type_name(planes: Planes, finished: b
         with pytest.raises(FlowyarnError, match="lock"):
             reader.next()
     else:
-        wait_for(lambda: said.exists() and "lock" in said.read_text())
+        wait_for(lambda: error_file.exists() and "lock" in error_file.read_text())
 
 
 @pytest.mark.slow(after=1)
 def test_exit_of_finished_peer_is_not_an_error(planes: Planes) -> None:
     address, pid = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(3)))
-    one = gate(planes.here("c"), ("a", 0, address))
-    reader = Reader(one)
+    input_gate = gate(planes.here("c"), ("a", 0, address))
+    reader = Reader(input_gate)
     while not isinstance(reader.next()[1], EndOfInput):
         pass
     os.kill(pid, signal.SIGKILL)
     time.sleep(0.05)
-    assert one.poll() is None
+    assert input_gate.poll() is None
 
 
 def test_connection_error_names_unreachable_slot(planes: Planes) -> None:
@@ -529,7 +534,7 @@ def test_unauthenticated_clients_cannot_flood_log(
             with contextlib.suppress(ConnectionResetError):
                 while stranger.recv(1000):
                     pass
-    (line,) = (one.getMessage() for one in caplog.records if "refused" in one.getMessage())
+    (line,) = (record.getMessage() for record in caplog.records if "refused" in record.getMessage())
     assert r"\x1b[2J\nforged" in line and line.isprintable() and len(line) < 300
 
 
@@ -567,10 +572,10 @@ def test_closing_the_data_plane_releases_its_file_descriptors_and_threads(
     files, threads = len(os.listdir("/proc/self/fd")), threading.active_count()
     for _ in range(3):
         plane = DataPlane(start_slot("c", tmp_path), planes.errors.append)
-        one = gate(plane, ("nobody", 0, address), ("a", 0, plane.address))
+        input_gate = gate(plane, ("nobody", 0, address), ("a", 0, plane.address))
         partitions(plane)
         wait_for(lambda plane=plane: plane._transport._connections)  # type: ignore[misc]
-        one.close()
+        input_gate.close()
         plane.close()
         assert len(os.listdir("/proc/self/fd")) == files
         assert threading.active_count() == threads
@@ -585,9 +590,9 @@ def test_closing_an_input_gate_unblocks_the_producer(planes: Planes) -> None:
 
     address, _ = planes.fork("p", produce)
     plane = planes.here("c")
-    one = gate(plane, ("a", 0, address))
-    Reader(one).next()
-    one.close()
+    input_gate = gate(plane, ("a", 0, address))
+    Reader(input_gate).next()
+    input_gate.close()
     assert len(Reader(gate(plane, ("b", 0, address))).to_the_end(1)[0]) == 101
 
 
@@ -595,11 +600,13 @@ def test_closing_an_input_gate_unblocks_the_producer(planes: Planes) -> None:
 def test_long_work_directory_paths_are_supported(planes: Planes, tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 120)
     deep.mkdir()
-    address, _ = planes.fork("p", lambda one: emit_all(one, repeat_rows(1)), work_dir=str(deep))
+    address, _ = planes.fork(
+        "p", lambda writer: emit_all(writer, repeat_rows(1)), work_dir=str(deep)
+    )
     # The socket is in the slot's work directory, so a killed slot leaves nothing elsewhere.
     assert Path(address.unix_path).parent == deep and Path(address.unix_path).is_socket()
     plane = planes.here("c", work_dir=str(deep))
-    (producer,) = {one for one in deep.iterdir() if str(one) != plane.address.unix_path}
+    (producer,) = {path for path in deep.iterdir() if str(path) != plane.address.unix_path}
     assert len(Reader(gate(plane, ("a", 0, address))).to_the_end(1)[0]) == 101
     plane.close()
     assert list(deep.iterdir()) == [producer]

@@ -26,7 +26,7 @@ print(json.dumps({
     "compiled": module.__spec__.cached, "has_compiled": os.path.exists(module.__spec__.cached),
     "maps": sorted(maps), "source": inspect.getsource(json.dumps)[:9],
     "entry_points": [
-        one.value for one in importlib.metadata.entry_points(group="console_scripts")
+        entry.value for entry in importlib.metadata.entry_points(group="console_scripts")
     ],
     "variables": sorted(os.environ), "openssl": ssl.OPENSSL_VERSION,
     "pytest": importlib.util.find_spec("pytest") is not None,
@@ -39,15 +39,15 @@ class Shipping:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.said: list[str] = []
+        self.messages: list[str] = []
 
     def ship(self) -> ShippedEnvironment:
-        self.said.clear()
+        self.messages.clear()
         return ship_environment(
             fsspec.filesystem("file"),
             f"file://{self.directory}/cluster",
             Configuration({}),
-            self.said.append,
+            self.messages.append,
         )
 
     def unpack(self, shipped: ShippedEnvironment, container: Path) -> None:
@@ -85,7 +85,7 @@ def test_unpacked_python_environment_depends_only_on_the_libc_of_the_host(contai
     seen = run(container, LOOK)
     assert seen["executable"] == f"{container}/env/bin/python"
     assert seen["prefix"] == f"{container}/env"
-    assert all(one.startswith(str(container)) for one in seen["path"])
+    assert all(path.startswith(str(container)) for path in seen["path"])
     assert seen["module"].startswith(f"{container}/sources/")
     assert seen["has_compiled"]
     assert seen["source"] == "def dumps"
@@ -93,11 +93,15 @@ def test_unpacked_python_environment_depends_only_on_the_libc_of_the_host(contai
     # packages must keep theirs.
     assert {"flowyarn.cli.start:flow", "numpy._configtool:main"} <= set(seen["entry_points"])
     assert not seen["pytest"]
-    assert [one for one in seen["variables"] if "PYTHON" in one or "LD_" in one] == []
-    outside = [one for one in seen["maps"] if not one.startswith(str(container)) and ".so" in one]
+    assert [
+        variable for variable in seen["variables"] if "PYTHON" in variable or "LD_" in variable
+    ] == []
+    outside = [
+        path for path in seen["maps"] if not path.startswith(str(container)) and ".so" in path
+    ]
     of_libc = ("libc.", "libm.", "ld-", "libdl.", "libpthread.", "librt.", "libutil.", "libresolv.")
-    names = [one.rpartition("/")[2] for one in outside]
-    assert [one for one in names if not one.startswith((*of_libc, "libc-", "libm-"))] == []
+    names = [path.rpartition("/")[2] for path in outside]
+    assert [name for name in names if not name.startswith((*of_libc, "libc-", "libm-"))] == []
 
 
 def test_child_processes_use_shipped_environment(container: Path) -> None:
@@ -113,8 +117,8 @@ def test_child_processes_use_shipped_environment(container: Path) -> None:
 def test_unchanged_environment_is_not_repacked(shipping: Shipping, container: Path) -> None:
     first = shipping.ship()
     # Ignore the sources archive, because a developer may edit flowyarn while this test runs.
-    assert not [one for one in shipping.said if "the Python environment" in one]
-    large, small = (Path(first.files[one].removeprefix("file://")) for one in ("env", "sources"))
+    assert not [message for message in shipping.messages if "the Python environment" in message]
+    large, small = (Path(first.files[kind].removeprefix("file://")) for kind in ("env", "sources"))
     assert large.stat().st_size > 10 * small.stat().st_size
     # The archive contains the compressed sources and their bytecode, and no other large files.
     source_bytes = sum(file.stat().st_size for file in (container / "sources").rglob("*.py"))
@@ -123,7 +127,7 @@ def test_unchanged_environment_is_not_repacked(shipping: Shipping, container: Pa
     large.unlink()
     assert shipping.ship().files["env"] == first.files["env"]
     assert large.exists()
-    assert not [one for one in shipping.said if one.startswith("pack")]
+    assert not [message for message in shipping.messages if message.startswith("pack")]
 
 
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
@@ -131,13 +135,13 @@ def test_unchanged_environment_is_not_repacked(shipping: Shipping, container: Pa
 @pytest.mark.extended
 def test_venv_of_system_python_can_be_shipped(shipping: Shipping, tmp_path: Path) -> None:
     """Debian's Python has different package directories, no shared libpython and no rpath."""
-    made = tmp_path / "made"
-    subprocess.run(["/usr/bin/python3.11", "-m", "venv", "--without-pip", made], check=True)
-    (site,) = made.glob("lib/python3*/site-packages")
-    (ours,) = (one for one in sys.path if one.endswith("site-packages"))
-    for one in Path(ours).iterdir():
-        if not one.name.startswith(("mypy", "ruff", "pyarrow", "__pycache__")):
-            (site / one.name).symlink_to(one)
+    venv = tmp_path / "made"
+    subprocess.run(["/usr/bin/python3.11", "-m", "venv", "--without-pip", venv], check=True)
+    (site,) = venv.glob("lib/python3*/site-packages")
+    (ours,) = (entry for entry in sys.path if entry.endswith("site-packages"))
+    for path in Path(ours).iterdir():
+        if not path.name.startswith(("mypy", "ruff", "pyarrow", "__pycache__")):
+            (site / path.name).symlink_to(path)
     code = (
         "import json, sys, fsspec; from flowyarn.common.configuration import Configuration; "
         "from flowyarn.deployment.yarn.environment import ship_environment; "
@@ -145,7 +149,7 @@ def test_venv_of_system_python_can_be_shipped(shipping: Shipping, tmp_path: Path
         "Configuration({}), lambda _: None); print(json.dumps(shipped.files))"
     )
     done = subprocess.run(
-        [made / "bin/python", "-c", code],
+        [venv / "bin/python", "-c", code],
         env={"XDG_CACHE_HOME": str(tmp_path / "cache"), "HOME": "/nonexistent"},
         capture_output=True,
         text=True,
@@ -159,4 +163,4 @@ def test_venv_of_system_python_can_be_shipped(shipping: Shipping, tmp_path: Path
     )
     prefix, *files = run(container, look)
     assert prefix == f"{container}/env"
-    assert [one for one in files if not one.startswith(str(container))] == []
+    assert [file for file in files if not file.startswith(str(container))] == []

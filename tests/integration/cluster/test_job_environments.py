@@ -24,8 +24,8 @@ env = StreamExecutionEnvironment.get_execution_environment()
 {imports}
 def see(n):
     {body}
-with env.from_collection([1]).map(see).execute_and_collect() as found:
-    print("found", *found)
+with env.from_collection([1]).map(see).execute_and_collect() as results:
+    print("found", *results)
 """
 
 
@@ -85,10 +85,10 @@ def flow(cluster: Any, tmp_path: Path) -> Flow:
     return Flow(cluster, tmp_path)
 
 
-def found(ended: tuple[int, str, str]) -> str:
+def computed_value(ended: tuple[int, str, str]) -> str:
     code, out, err = ended
     assert code == 0, err
-    (line,) = (one for one in out.splitlines() if one.startswith("found "))
+    (line,) = (line for line in out.splitlines() if line.startswith("found "))
     return line.removeprefix("found ")
 
 
@@ -107,7 +107,7 @@ def test_concurrent_jobs_can_use_different_versions_of_the_same_package(flow: Fl
         jobs.append(flow.start(body, "-pyreq", named, imports=imports))
     for version, job in zip(("1.0", "2.0"), jobs, strict=True):
         out, err = job.communicate(timeout=DEADLINE_S)
-        assert found((job.returncode, out, err)) == str((version, version))
+        assert computed_value((job.returncode, out, err)) == str((version, version))
 
 
 def test_imported_modules_are_shipped_from_any_location(flow: Flow) -> None:
@@ -122,19 +122,19 @@ def test_imported_modules_are_shipped_from_any_location(flow: Flow) -> None:
     imports = f"sys.path.append({str(flow.directory / 'lib')!r}); from helper.lookup import server"
     imports += "; import sibling"
     body = "import late; return server(), late.VALUE, 'python-files' in late.__file__"
-    assert found(flow.run(body, imports=imports)) == "('b:1', 'late', True)"
+    assert computed_value(flow.run(body, imports=imports)) == "('b:1', 'late', True)"
 
 
 def test_job_can_use_python_interpreter_from_a_shipped_archive(flow: Flow) -> None:
-    made = flow.directory / "made"
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", made], check=True)
-    (site,) = made.glob("lib/python3*/site-packages")
+    venv = flow.directory / "made"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+    (site,) = venv.glob("lib/python3*/site-packages")
     (site / "only_there.py").write_text("VALUE = 42")
     with tarfile.open(flow.directory / "made.tar.gz", "w:gz") as archive:
-        archive.add(made, ".")
+        archive.add(venv, ".")
     body = "import only_there, numpy; return only_there.VALUE, sys.prefix.split('/')[-1]"
     named = ("-pyarch", "made.tar.gz#venv", "-pyexec", "venv/bin/python")
-    assert found(flow.run(body, *named)) == "(42, 'venv')"
+    assert computed_value(flow.run(body, *named)) == "(42, 'venv')"
     code, _, err = flow.run(body, "-pyarch", "made.tar.gz#venv", "-pyexec", "venv/bin/pypy")
     assert code == 1
     assert "the job's archives do not contain the interpreter venv/bin/pypy" in err
@@ -144,7 +144,7 @@ def test_zip_archives_are_unpacked_and_corrupt_ones_rejected(flow: Flow) -> None
     with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return open('data/words.txt').read(), open('a.zip/words.txt').read()"
-    assert found(flow.run(body, "-pyarch", "a.zip#data,a.zip")) == "('words', 'words')"
+    assert computed_value(flow.run(body, "-pyarch", "a.zip#data,a.zip")) == "('words', 'words')"
     (flow.directory / "b.zip").write_text("no zip")
     code, _, err = flow.run(body, "-pyarch", "b.zip")
     assert code == 1
@@ -155,7 +155,7 @@ def test_zip_archives_are_unpacked_and_corrupt_ones_rejected(flow: Flow) -> None
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
 def test_job_runs_on_system_python_that_has_no_packages_installed(flow: Flow) -> None:
     body = "import numpy; return sys.executable, sys.version_info[:2]"
-    assert found(flow.run(body, "-pyexec", "/usr/bin/python3.11")) == str(
+    assert computed_value(flow.run(body, "-pyexec", "/usr/bin/python3.11")) == str(
         ("/usr/bin/python3.11", (3, 11))
     )
 
@@ -164,6 +164,6 @@ def test_unpacked_archives_are_removed_after_the_job_ends(flow: Flow) -> None:
     with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return os.path.realpath('data')"
-    directory = Path(found(flow.run(body, "-pyarch", "a.zip#data")))
+    directory = Path(computed_value(flow.run(body, "-pyarch", "a.zip#data")))
     assert directory.parts[-1] == "data"
     await_condition(lambda: not directory.exists())

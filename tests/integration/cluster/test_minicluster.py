@@ -314,16 +314,16 @@ def test_job_client_works_after_job_finishes() -> None:
     env.from_collection([1, 2, 3]).map(lambda n: n).filter(lambda _: False).print()
     client = env.execute_async()
     first = client.get_job_execution_result().result(DEADLINE_S)
-    again = client.get_job_execution_result()
-    assert again.result(DEADLINE_S).get_net_runtime() == first.get_net_runtime()
-    assert again.done()
+    second_result = client.get_job_execution_result()
+    assert second_result.result(DEADLINE_S).get_net_runtime() == first.get_net_runtime()
+    assert second_result.done()
     assert client.get_job_status().result() is JobStatus.FINISHED
     assert client.progress().vertices[0].status == "FINISHED"
     client.cancel().result()
 
 
-@pytest.mark.parametrize("wanted", [0, 1])
-def test_closing_the_result_iterator_early_stops_the_job(wanted: int) -> None:
+@pytest.mark.parametrize("count", [0, 1])
+def test_closing_the_result_iterator_early_stops_the_job(count: int) -> None:
     env = environment(2)
     with env.from_sequence(0, 10**12).execute_and_collect() as numbers:
-        assert len(list(itertools.islice(numbers, wanted))) == wanted
+        assert len(list(itertools.islice(numbers, count))) == count

@@ -208,16 +208,18 @@ def test_user_subprocess_is_terminated_with_slot() -> None:
     assert children() == []
 
 
-@pytest.mark.parametrize("how", ["finishes", "is cancelled", "loses its zygote"])
-def test_background_user_process_does_not_outlive_slot(tmp_path: Path, how: str) -> None:
+@pytest.mark.parametrize("scenario", ["finishes", "is cancelled", "loses its zygote"])
+def test_background_user_process_does_not_outlive_slot(tmp_path: Path, scenario: str) -> None:
     class Starts(MapFunction):
         # Blocking in `map` could stop the source before it has sent the other slot's record.
         def open(self, runtime_context: Any) -> None:
             is_first = runtime_context.get_index_of_this_subtask() == 0
-            detached = is_first and how != "loses its zygote"  # else found only by process group
+            detached = (
+                is_first and scenario != "loses its zygote"
+            )  # else found only by process group
             process = subprocess.Popen(["sleep", str(HOUR_S)], start_new_session=detached)
             (tmp_path / str(process.pid)).touch()
-            if how != "finishes":
+            if scenario != "finishes":
                 time.sleep(HOUR_S)
 
         def map(self, value: int) -> int:
@@ -227,9 +229,9 @@ def test_background_user_process_does_not_outlive_slot(tmp_path: Path, how: str)
     env.from_collection([1]).rebalance().map(Starts()).print()
     client = env.execute_async()
     await_condition(lambda: len(list(tmp_path.iterdir())) == 2)
-    if how == "is cancelled":
+    if scenario == "is cancelled":
         client.cancel().result()
-    elif how == "loses its zygote":
+    elif scenario == "loses its zygote":
         os.kill(zygotes()[-1], signal.SIGKILL)
     with contextlib.suppress(JobCancelledError, JobFailedError):
         client.get_job_execution_result().result(DEADLINE_S)

@@ -127,5 +127,7 @@ def test_slot_listens_on_configured_data_port(
     client = env.execute_async("sleeper")
     await_condition(lambda: any(c.ppid() != cluster.task_manager.pid for c in cluster.family()))
     slot = next(c for c in cluster.family() if c.ppid() != cluster.task_manager.pid)
-    await_condition(lambda: [one.laddr.port for one in slot.net_connections("tcp")] == [port])
+    await_condition(
+        lambda: [connection.laddr.port for connection in slot.net_connections("tcp")] == [port]
+    )
     client.cancel().result()

@@ -45,14 +45,14 @@ class Child:
 
     def __init__(self) -> None:
         self.pid = 0
-        self.control, self._theirs = socket.socketpair()
+        self.control, self._peer = socket.socketpair()
         self.exit: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     async def fork(self, zygote: ZygoteClient) -> Child:
         with open(os.devnull, "w") as null:
-            descriptors = [self._theirs.fileno(), null.fileno(), null.fileno()]
+            descriptors = [self._peer.fileno(), null.fileno(), null.fileno()]
             self.pid = await zygote.fork(SLOT, descriptors, self.exit.set_result)
-        self._theirs.close()
+        self._peer.close()
         return self
 
 
@@ -140,10 +140,10 @@ def test_python_version_mismatch_error_names_both_versions(
                 await zygote.fork(SLOT, [], lambda _: None)
         finally:
             await zygote.close()
-        own = f"{sys.version_info[0]}.{sys.version_info[1]}"
+        version = f"{sys.version_info[0]}.{sys.version_info[1]}"
         assert (
             caught.value.detail
-            == f"the interpreter is Python {own}, but the cluster runs Python 3.99"
+            == f"the interpreter is Python {version}, but the cluster runs Python 3.99"
         )
 
     asyncio.run(main())

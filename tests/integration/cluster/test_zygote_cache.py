@@ -49,15 +49,15 @@ def ends(pid: int) -> bool:
 
 def test_consecutive_jobs_reuse_the_cached_fork_server() -> None:
     first = run(lambda _: os.getppid())
-    (kept,) = zygotes()
-    assert [run(lambda _: os.getppid()) for _ in range(3)] == [kept] * 3
-    assert first not in {one.pid for one in psutil.Process().children()}
-    assert zygotes() == [kept]
+    (zygote,) = zygotes()
+    assert [run(lambda _: os.getppid()) for _ in range(3)] == [zygote] * 3
+    assert first not in {child.pid for child in psutil.Process().children()}
+    assert zygotes() == [zygote]
 
 
 @pytest.mark.slow
 def test_concurrent_jobs_use_separate_fork_servers(tmp_path: Path) -> None:
-    found: list[int] = []
+    results: list[int] = []
 
     def meet(_: int) -> int:
         (tmp_path / str(os.getpid())).touch()
@@ -66,14 +66,14 @@ def test_concurrent_jobs_use_separate_fork_servers(tmp_path: Path) -> None:
         return os.getppid()
 
     def work() -> None:
-        found.append(run(meet))
+        results.append(run(meet))
 
     threads = [threading.Thread(target=work) for _ in range(2)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(DEADLINE_S)
-    assert len(set(found)) == 2
+    assert len(set(results)) == 2
     # Either zygote may be cached, or both. A new one changes its pid when it is cached.
     cached = zygotes()
     assert run(lambda _: os.getppid()) in cached
@@ -102,13 +102,13 @@ def test_later_job_sees_changed_modules_environment_variables_and_working_direct
 @pytest.mark.slow
 def test_cached_fork_server_is_replaced_when_umask_changes() -> None:
     run(lambda _: None)
-    (kept,) = zygotes()
+    (zygote,) = zygotes()
     before = os.umask(0o027)
     try:
         assert run(lambda _: os.umask(0)) == 0o027
     finally:
         os.umask(before)
-    assert kept not in zygotes() and has_ended(kept)
+    assert zygote not in zygotes() and has_ended(zygote)
 
 
 PROGRAM = """
@@ -119,44 +119,44 @@ PROGRAM = """
     def run():
         env = StreamExecutionEnvironment.get_execution_environment()
         env.set_parallelism(2)
-        with env.from_collection([1]).map(lambda n: n).execute_and_collect() as found:
-            assert list(found) == [1]
-        (kept,) = (one.pid for one in zygote_client.clients if one.alive)
-        return kept
+        with env.from_collection([1]).map(lambda n: n).execute_and_collect() as results:
+            assert list(results) == [1]
+        (pid,) = (client.pid for client in zygote_client.clients if client.alive)
+        return pid
 
-    kept = run()
+    pid = run()
     child = 0
     if "forks" in sys.argv:
         child = os.fork()
         if child == 0:
             other = run()
-            os.write(1, f"{kept} {os.getpid()} {other}\\n".encode())
+            os.write(1, f"{pid} {os.getpid()} {other}\\n".encode())
             time.sleep(3600)
     else:
-        print(kept, flush=True)
+        print(pid, flush=True)
     if "ends" not in sys.argv:
         time.sleep(3600)
 """
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", ["ends", "is killed", "is killed and has forked"])
-def test_cached_fork_server_exits_when_the_main_program_ends(how: str) -> None:
-    command = [sys.executable, "-c", textwrap.dedent(PROGRAM), *how.split()]
-    command[-1:] = ["forks"] if "forked" in how else command[-1:]
+@pytest.mark.parametrize("ending", ["ends", "is killed", "is killed and has forked"])
+def test_cached_fork_server_exits_when_the_main_program_ends(ending: str) -> None:
+    command = [sys.executable, "-c", textwrap.dedent(PROGRAM), *ending.split()]
+    command[-1:] = ["forks"] if "forked" in ending else command[-1:]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as program:
         assert program.stdout is not None
-        kept, *of_child = map(int, program.stdout.readline().split())
-        if how == "ends":
+        zygote, *of_child = map(int, program.stdout.readline().split())
+        if ending == "ends":
             assert program.wait(DEADLINE_S) == 0
-            assert has_ended(kept)
+            assert has_ended(zygote)
             return
-        assert not has_ended(kept)
+        assert not has_ended(zygote)
         program.kill()
         program.wait(DEADLINE_S)
-        assert ends(kept)
+        assert ends(zygote)
         if of_child:  # the forked child survives and has its own zygote
             child, other = of_child
-            assert other != kept and not has_ended(other)
+            assert other != zygote and not has_ended(other)
             os.kill(child, signal.SIGKILL)
             assert ends(other)

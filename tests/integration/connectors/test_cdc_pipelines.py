@@ -92,8 +92,8 @@ def test_snapshot_mode_reads_table_and_leaves_no_replication_slot(
     table = two_orders(server)
     tables = declared_orders(server, table, options)
     with tables.execute_sql("SELECT id, price, kind, name FROM orders").collect() as rows:
-        found = sorted(map(tuple, rows))
-    assert found == [(1, Decimal("2.50"), "+I", table), (2, Decimal(3), "+I", table)]
+        changes = sorted(map(tuple, rows))
+    assert changes == [(1, Decimal("2.50"), "+I", table), (2, Decimal(3), "+I", table)]
     assert is_slot_dropped(server, table)
 
 
@@ -164,13 +164,13 @@ def test_source_emits_snapshot_rows_then_changes(server: DatabaseServer) -> None
                 break
     tea, cake = ({"id": 1, "item": "tea", "price": 2.5}, {"id": 2, "item": "cake", "price": 3})
     nothing = cake | {"item": None}
-    assert [(one["op"], one["before"], one["after"]) for one in changes] == [
+    assert [(change["op"], change["before"], change["after"]) for change in changes] == [
         ("r", None, tea),
         ("r", None, nothing),
         ("u", nothing, cake),
         ("d", tea, None),
     ]
-    assert {one["source"]["table"] for one in changes} == {table}
+    assert {change["source"]["table"] for change in changes} == {table}
     await_condition(lambda: is_slot_dropped(server, table))  # no checkpoint to resume from
 
 

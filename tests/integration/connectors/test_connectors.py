@@ -139,9 +139,9 @@ def test_file_source_preserves_record_order(env, tmp_path, read):
     )
     timed = by_name.map(lambda row: row).assign_timestamps_and_watermarks(strategy)
     windows = timed.key_by(lambda row: row[0]).window(TumblingEventTimeWindows.of(Time.seconds(1)))
-    found = collected(windows.process(Numbers()))
-    assert sorted(number for _, numbers in found for number in numbers) == list(range(9000))
-    assert all(numbers == sorted(numbers) for _, numbers in found)
+    results = collected(windows.process(Numbers()))
+    assert sorted(number for _, numbers in results for number in numbers) == list(range(9000))
+    assert all(numbers == sorted(numbers) for _, numbers in results)
 
 
 class Numbers(ProcessWindowFunction):

@@ -100,14 +100,14 @@ class Changes(ElasticsearchEmitter):
         self._index = index
 
     def emit(self, element: tuple[str, dict[str, Any]], context: WriteContext) -> Iterable[Request]:
-        what, fields = element
+        action, fields = element
         key = str(fields["id"])
-        if what == "index":
+        if action == "index":
             yield IndexRequest(self._index, fields, key)
-        elif what == "delete":
+        elif action == "delete":
             yield DeleteRequest(self._index, key)
         else:
-            yield UpdateRequest(self._index, key, fields, doc_as_upsert=what == "upsert")
+            yield UpdateRequest(self._index, key, fields, doc_as_upsert=action == "upsert")
 
 
 CHANGES = [
@@ -132,14 +132,14 @@ def change(server: SearchServer, kind: type[ElasticsearchSinkBuilderBase]) -> di
 
 
 def test_elasticsearch_applies_index_update_upsert_and_delete(elasticsearch: SearchServer) -> None:
-    wanted = {"1": {"id": 1, "b": 2}, "2": {"id": 2, "a": 3, "b": 2}}
-    assert change(elasticsearch, Elasticsearch7SinkBuilder) == wanted
+    expected = {"1": {"id": 1, "b": 2}, "2": {"id": 2, "a": 3, "b": 2}}
+    assert change(elasticsearch, Elasticsearch7SinkBuilder) == expected
 
 
 @pytest.mark.slow
 def test_opensearch_applies_index_update_upsert_and_delete(opensearch: SearchServer) -> None:
-    wanted = {"1": {"id": 1, "b": 2}, "2": {"id": 2, "a": 3, "b": 2}}
-    assert change(opensearch, OpensearchSinkBuilder) == wanted
+    expected = {"1": {"id": 1, "b": 2}, "2": {"id": 2, "a": 3, "b": 2}}
+    assert change(opensearch, OpensearchSinkBuilder) == expected
 
 
 def test_retry_preserves_the_order_of_changes_to_a_document(
@@ -220,14 +220,14 @@ def test_mapping_error_fails_job_or_calls_failure_handler(elasticsearch: SearchS
     readings, refused = (elasticsearch.new_index(t=kind) for kind in ("float", "keyword"))
     documents = [{"id": "a", "t": 1.5}, {"id": "b", "t": "warm"}, {"id": "c", "t": 2.5}]
 
-    def write(made: ElasticsearchSinkBuilderBase) -> None:
+    def write(builder: ElasticsearchSinkBuilderBase) -> None:
         env = StreamExecutionEnvironment.get_execution_environment()
-        env.from_collection(documents).sink_to(made.build())
+        env.from_collection(documents).sink_to(builder.build())
         env.execute()
 
-    made = sink(elasticsearch, ElasticsearchEmitter.static_index(readings, "id"))
+    builder = sink(elasticsearch, ElasticsearchEmitter.static_index(readings, "id"))
     with pytest.raises(JobFailedError) as raised:
-        write(made)
+        write(builder)
     assert f"rejected the request to update document b in {readings}" in str(raised.value)
     assert "failed to parse field [t] of type [float]" in str(raised.value)
 
@@ -235,7 +235,7 @@ def test_mapping_error_fails_job_or_calls_failure_handler(elasticsearch: SearchS
         assert failed.document is not None
         return [IndexRequest(refused, failed.document, failed.id)]
 
-    write(made.set_failure_handler(keep))
+    write(builder.set_failure_handler(keep))
     assert set(elasticsearch.documents(readings)) == {"a", "c"}
     assert elasticsearch.documents(refused) == {"b": documents[1]}
 
@@ -256,34 +256,36 @@ def test_sink_retries_while_server_disk_is_full(elasticsearch: SearchServer) -> 
 
     def has_refused() -> bool:
         stats = elasticsearch.ask("GET", "_nodes/stats/http")["nodes"].values()
-        return any(one["http"]["total_opened"] > opened for one in stats)
+        return any(node["http"]["total_opened"] > opened for node in stats)
 
     stats = elasticsearch.ask("GET", "_nodes/stats/http")["nodes"].values()
-    opened = max(one["http"]["total_opened"] for one in stats)
+    opened = max(node["http"]["total_opened"] for node in stats)
     await_condition(has_refused)
     set_full(None)
     job.get_job_execution_result().result(DEADLINE_S)
-    assert sorted(one["n"] for one in elasticsearch.documents(index).values()) == list(range(10))
+    assert sorted(document["n"] for document in elasticsearch.documents(index).values()) == list(
+        range(10)
+    )
 
 
 def test_wrong_credentials_fail_the_job_with_an_error_naming_the_user(
     elasticsearch: SearchServer,
 ) -> None:
-    made = sink(elasticsearch, ElasticsearchEmitter.static_index("any"))
-    made.set_connection_username("me").set_connection_password("wrong")
+    builder = sink(elasticsearch, ElasticsearchEmitter.static_index("any"))
+    builder.set_connection_username("me").set_connection_password("wrong")
     env = StreamExecutionEnvironment.get_execution_environment()
-    env.from_collection([{"n": 1}]).sink_to(made.build())
+    env.from_collection([{"n": 1}]).sink_to(builder.build())
     with pytest.raises(JobFailedError, match=f"{elasticsearch.address} rejected the user me"):
         env.execute()
 
 
 def test_unreachable_server_fails_job() -> None:
     address = f"127.0.0.1:{free_port()}"
-    made = Elasticsearch7SinkBuilder().set_hosts(address)
-    made.set_emitter(ElasticsearchEmitter.static_index("any"))
-    made.set_bulk_flush_backoff_strategy(FlushBackoffType.EXPONENTIAL, 3, 1)
+    builder = Elasticsearch7SinkBuilder().set_hosts(address)
+    builder.set_emitter(ElasticsearchEmitter.static_index("any"))
+    builder.set_bulk_flush_backoff_strategy(FlushBackoffType.EXPONENTIAL, 3, 1)
     env = StreamExecutionEnvironment.get_execution_environment()
-    env.from_collection([{"n": 1}]).sink_to(made.build())
+    env.from_collection([{"n": 1}]).sink_to(builder.build())
     with pytest.raises(JobFailedError, match=f"{address} cannot be reached") as raised:
         env.execute()
     assert "Connection refused" in str(raised.value)

@@ -59,7 +59,7 @@ def compacted(directory: Path) -> FileSink:
 def forked_by(process: Any) -> list[psutil.Process]:
     """Return the slots of a TaskManager, or the coordinator processes of a JobManager."""
     family = psutil.Process(process.pid).children(recursive=True)
-    return [one for one in family if one.ppid() != process.pid]
+    return [member for member in family if member.ppid() != process.pid]
 
 
 class Reader(threading.Thread):

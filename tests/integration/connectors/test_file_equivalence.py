@@ -43,9 +43,9 @@ READINGS = [
 
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    made = tmp_path_factory.mktemp("data")
+    root = tmp_path_factory.mktemp("data")
     lines = [f"{id},{n},{x!r}\n" for id, n, x in READINGS]
-    texts = made / "texts"
+    texts = root / "texts"
     (texts / "inner").mkdir(parents=True)
     parts = ["".join(lines[start::5]).encode() for start in range(5)]
     (texts / "plain.txt").write_bytes(parts[0])
@@ -54,11 +54,11 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (texts / "packed.bz2").write_bytes(bz2.compress(parts[3]))
     (texts / "packed.xz").write_bytes(lzma.compress(parts[4]))
     (texts / ".hidden").write_text("not read\n")
-    (made / "readings.csv").write_text("".join(lines))
+    (root / "readings.csv").write_text("".join(lines))
     ids, ns, xs = (list(column) for column in zip(*READINGS, strict=True))
     table = pa.table({"id": ids, "n": ns, "x": xs})
-    pq.write_table(table, made / "readings.parquet", row_group_size=700)
-    return made
+    pq.write_table(table, root / "readings.parquet", row_group_size=700)
+    return root
 
 
 # ------------------------------------------------------------------- sources
@@ -147,10 +147,10 @@ class Everything(ParallelSourceFunction):
 
 
 def own_sources(env: Env, directory: Path) -> DataStream:
-    one = env.add_source(Counting()).map(lambda n: n + 1)
-    two = env.add_source(Share(), type_info=PAIR).map(lambda pair: pair[1])
-    three = env.add_source(Everything()).set_parallelism(1).map(len)
-    return one.union(two, three)
+    first = env.add_source(Counting()).map(lambda n: n + 1)
+    second = env.add_source(Share(), type_info=PAIR).map(lambda pair: pair[1])
+    third = env.add_source(Everything()).set_parallelism(1).map(len)
+    return first.union(second, third)
 
 
 SOURCES = [text_directory, csv, parquet, numbers, own_sources, parquet_in_batch_mode]

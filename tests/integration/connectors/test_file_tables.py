@@ -24,8 +24,8 @@ def environment(batch: bool = True) -> TableEnvironment:
 
 
 def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
-    with tables.execute_sql(query).collect() as found:
-        return sorted(map(tuple, found), key=str)
+    with tables.execute_sql(query).collect() as results:
+        return sorted(map(tuple, results), key=str)
 
 
 @pytest.mark.extended(after=1)
@@ -43,7 +43,7 @@ def test_partition_columns_are_encoded_in_directory_names(form: str, tmp_path: P
         (DATE '2026-12-21', 2, 'a=b', CAST(NULL AS TIMESTAMP(3)), FALSE),
         (CAST(NULL AS DATE), 3, '', TIMESTAMP '2026-12-21 08:00:03', TRUE),
         (DATE '2026-12-21', 4, 'a=b', TIMESTAMP '2026-12-21 08:00:04', TRUE)""").wait()
-    directories = {str(one.parent.relative_to(tmp_path)) for one in tmp_path.rglob("part-*")}
+    directories = {str(path.parent.relative_to(tmp_path)) for path in tmp_path.rglob("part-*")}
     assert directories == {  # the same layout as in Flink and Hive
         "city=Köln%2FSüd/bought=2026-12-21",
         "city=a%3Db/bought=2026-12-21",
@@ -107,7 +107,7 @@ def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     tables.execute_sql(f"CREATE TABLE t (id INT, name STRING, xs ARRAY<INT>) WITH ({options})")
     tables.execute_sql("INSERT INTO t VALUES (1, 'a;b', ARRAY[1, 2]), "
                        "(CAST(NULL AS INT), CAST(NULL AS STRING), ARRAY[3])").wait()  # fmt: skip
-    lines = [line for one in tmp_path.iterdir() for line in one.read_text().splitlines()]
+    lines = [line for path in tmp_path.iterdir() for line in path.read_text().splitlines()]
     assert sorted(lines) == ["1;'a;b';'1|2'", "n/a;n/a;'3'"]
     expected = [(1, "a;b", [1, 2]), (None, None, [3])]
     assert rows(tables, "SELECT * FROM t") == expected
@@ -116,9 +116,9 @@ def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     with pytest.raises(JobFailedError, match="does not match the declared columns"):
         rows(tables, "SELECT * FROM t")
     hints = "OPTIONS('csv.ignore-parse-errors' = 'true', 'csv.allow-comments' = 'true')"
-    found = rows(tables, f"SELECT * FROM t /*+ {hints} */")
+    actual = rows(tables, f"SELECT * FROM t /*+ {hints} */")
     expected += [(None, "y", [1]), (7, "two\nlines", [8]), (None, None, None), (9, "c", [])]
-    assert found == sorted(expected, key=str)
+    assert actual == sorted(expected, key=str)
 
 
 @pytest.mark.extended(after=1)
@@ -133,7 +133,7 @@ def test_decimals_use_declared_precision_and_scale(form: str, tmp_path: Path) ->
         WITH ('connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = '{form}')""")
     numbers = [("1.00",), ("2.35",), (None,), (None,)]  # 123456 exceeds the precision
     assert rows(tables, "SELECT CAST(n AS STRING) FROM numbers") == numbers
-    plain = sorted([str(one) for (one,) in rows(tables, "SELECT n FROM numbers")])
+    plain = sorted([str(n) for (n,) in rows(tables, "SELECT n FROM numbers")])
     assert plain == ["1.00", "2.35", "None", "None"]
 
 
@@ -189,11 +189,11 @@ def test_table_with_monitor_interval_reads_newly_added_files(tmp_path: Path) -> 
     tables.execute_sql(f"""CREATE TABLE t (id INT) WITH ('connector' = 'filesystem',
         'path' = '{tmp_path}', 'format' = 'json', 'source.monitor-interval' = '100 ms',
         'json.ignore-parse-errors' = 'true')""")
-    with tables.execute_sql("SELECT id FROM t").collect() as found:
-        assert [next(found)[0], next(found)[0]] == [1, None]
+    with tables.execute_sql("SELECT id FROM t").collect() as results:
+        assert [next(results)[0], next(results)[0]] == [1, None]
         (tmp_path / ".2").write_text('{"id": 2}\n')
         (tmp_path / ".2").rename(tmp_path / "2.json")
-        assert next(found)[0] == 2
+        assert next(results)[0] == 2
 
 
 @pytest.mark.slow
@@ -236,16 +236,16 @@ def test_insert_overwrite_replaces_partitions(more: str, tmp_path: Path) -> None
     tables.execute_sql(
         f"INSERT INTO t VALUES (1, {first}, 1), (2, {first}, 2), (3, {second}, 1)"
     ).wait()
-    kept = "SELECT n FROM t"
+    query = "SELECT n FROM t"
     # The query reads the partition that it overwrites.
     tables.execute_sql("INSERT OVERWRITE t SELECT n + 10, day_, kind FROM t WHERE kind = 2").wait()
-    assert rows(tables, kept) == [(1,), (12,), (3,)]
+    assert rows(tables, query) == [(1,), (12,), (3,)]
     tables.execute_sql("INSERT OVERWRITE t PARTITION (day_ = '2026-12-21') "
                        "SELECT n + 20, kind FROM t WHERE n = 1").wait()  # fmt: skip
-    assert rows(tables, kept) == [(12,), (21,), (3,)]
+    assert rows(tables, query) == [(12,), (21,), (3,)]
     tables.execute_sql("INSERT OVERWRITE t PARTITION (day_ = '2026-12-21', kind = '1') "
                        "SELECT n FROM t WHERE n = 0").wait()  # fmt: skip
-    assert rows(tables, kept) == [(12,), (3,)]
+    assert rows(tables, query) == [(12,), (3,)]
 
 
 @pytest.mark.slow
@@ -315,8 +315,8 @@ def test_success_file_marks_partition_as_complete(compaction: str, tmp_path: Pat
     assert sorted(out.glob("*/*")) == directories
     for directory in directories:
         complete_ns = (directory / "_SUCCESS").stat().st_mtime_ns
-        assert max(one.stat().st_mtime_ns for one in directory.glob("*part-*")) <= complete_ns
-    assert len({(one / "_SUCCESS").stat().st_mtime_ns for one in directories}) > 2, (
+        assert max(path.stat().st_mtime_ns for path in directory.glob("*part-*")) <= complete_ns
+    assert len({(directory / "_SUCCESS").stat().st_mtime_ns for directory in directories}) > 2, (
         "commits were not incremental"
     )
 
@@ -337,8 +337,8 @@ def test_files_roll_by_size_or_age(tmp_path: Path) -> None:
         client = tables.execute_sql("INSERT INTO t SELECT id FROM numbers").get_job_client()
         assert client is not None
         directory.mkdir(exist_ok=True)
-        with tables.execute_sql("SELECT id FROM seen").collect() as found:
-            next(found)
+        with tables.execute_sql("SELECT id FROM seen").collect() as results:
+            next(results)
         client.cancel().result()
 
 

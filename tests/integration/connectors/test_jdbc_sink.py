@@ -72,8 +72,8 @@ def test_existing_rows_are_updated_exactly_once(database: DatabaseServer) -> Non
     sql = f"INSERT INTO {table} VALUES (?, ?) {add}"
     digits.add_sink(JdbcSink.exactly_once_sink(sql, kind, database.options()))
     env.execute()
-    wanted = [(str(digit), COUNT // 10) for digit in range(10)]
-    assert sorted(database.query(f"SELECT * FROM {table}")) == wanted
+    expected = [(str(digit), COUNT // 10) for digit in range(10)]
+    assert sorted(database.query(f"SELECT * FROM {table}")) == expected
 
 
 def test_partial_batch_is_flushed_after_batch_interval(database: DatabaseServer) -> None:
@@ -113,9 +113,9 @@ def test_error_messages_identify_the_database_and_the_cause(
         table: str, columns: str = "", options: JdbcConnectionOptions | None = None
     ) -> str:
         sql = f"INSERT INTO {table}{columns} VALUES (?, ?)"
-        found = message(database, make(sql, PAIR, options or database.options()))
-        assert f"{database.kind} database 127.0.0.1:" in found
-        return found
+        error = message(database, make(sql, PAIR, options or database.options()))
+        assert f"{database.kind} database 127.0.0.1:" in error
+        return error
 
     assert "rejected a statement" in error_message("nowhere")
     table = database.new_table("number BIGINT, text VARCHAR(2)")
@@ -177,18 +177,18 @@ def test_transaction_commit_is_idempotent(database: DatabaseServer) -> None:
 @pytest.mark.extended(after=1)
 def test_job_waits_for_unavailable_database(database: DatabaseServer, tmp_path: Path) -> None:
     table = database.new_table(KEYED)
-    gone = tmp_path / "gone"
+    marker = tmp_path / "gone"
 
     def restart() -> None:
         await_condition(lambda: len(written(database, table)) > COUNT // 4)
         database.kill()
-        gone.touch()
+        marker.touch()
         database.start()
 
     def see(number: int) -> None:
         pace(number)
         if number == COUNT // 2:
-            await_condition(gone.exists)
+            await_condition(marker.exists)
 
     restarting = threading.Thread(target=restart)
     restarting.start()
@@ -224,7 +224,11 @@ def test_records_are_written_once_despite_killed_server_and_slots(
             database.kill()
             database.start()
         else:
-            slots = [one for one in cluster.family() if one.ppid() != cluster.task_manager.pid]
+            slots = [
+                process
+                for process in cluster.family()
+                if process.ppid() != cluster.task_manager.pid
+            ]
             slots[0].send_signal(signal.SIGKILL)
     calm.touch()
     client.get_job_execution_result().result(DEADLINE_S)

@@ -50,8 +50,10 @@ def test_all_types_round_trip_unchanged(database: DatabaseServer) -> None:
         "k": (Types.INSTANT(), "TIMESTAMP(3)", Instant.of_epoch_milli(1_700_000_000_123)),
     }
     kind = Types.ROW_NAMED(list(fields), [field[0] for field in fields.values()])
-    table = database.new_table(", ".join(f"{name} {one[1]} NULL" for name, one in fields.items()))
-    rows = [Row(**{name: one[2] for name, one in fields.items()}), Row(**dict.fromkeys(fields))]
+    table = database.new_table(
+        ", ".join(f"{name} {field[1]} NULL" for name, field in fields.items())
+    )
+    rows = [Row(**{name: field[2] for name, field in fields.items()}), Row(**dict.fromkeys(fields))]
 
     env = StreamExecutionEnvironment.get_execution_environment()
     places = ", ".join("?" * len(fields))
@@ -61,8 +63,8 @@ def test_all_types_round_trip_unchanged(database: DatabaseServer) -> None:
 
     source = reading(database, f"SELECT * FROM {table}").set_type_information(kind).build()
     stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "Table")
-    with stream.execute_and_collect() as found:
-        assert sorted(found, key=lambda row: row.a is None) == rows
+    with stream.execute_and_collect() as results:
+        assert sorted(results, key=lambda row: row.a is None) == rows
 
 
 def test_splits_are_read_in_parallel_exactly_once(database: DatabaseServer, tmp_path: Path) -> None:
@@ -86,5 +88,5 @@ def test_splits_are_read_in_parallel_exactly_once(database: DatabaseServer, tmp_
     env.enable_checkpointing(20)
     env.set_restart_strategy(RestartStrategies.fixed_delay_restart(3, 50))
     stream = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "Table")
-    with stream.map(fail_once).execute_and_collect() as found:
-        assert sorted(found) == list(range(COUNT))
+    with stream.map(fail_once).execute_and_collect() as results:
+        assert sorted(results) == list(range(COUNT))

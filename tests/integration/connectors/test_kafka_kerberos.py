@@ -52,8 +52,8 @@ def tickets(realm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pat
 def test_keytab_login_obtains_ticket(realm: Path, tickets: Path) -> None:
     settings = {**SASL, KEYTAB: str(realm / "flow.keytab")}
     log_in({**settings, PRINCIPAL: "flow@FLOW.TEST"})
-    told = subprocess.run(["klist"], capture_output=True, text=True, check=True).stdout
-    assert "Default principal: flow@FLOW.TEST" in told
+    listing = subprocess.run(["klist"], capture_output=True, text=True, check=True).stdout
+    assert "Default principal: flow@FLOW.TEST" in listing
     with pytest.raises(InputError, match="cannot obtain a Kerberos ticket .* keytab") as raised:
         log_in({**settings, PRINCIPAL: "nobody@FLOW.TEST"})
     assert "nobody" in str(raised.value.detail)
@@ -115,4 +115,4 @@ def test_kafka_to_kafka_job_runs_with_kerberos(
     values = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "input")
     values.map(lambda value: value, output_type=Types.STRING()).sink_to(sink.build())
     env.execute()
-    assert [int(one.value()) for one in server.read(written)] == list(range(1_000))
+    assert [int(message.value()) for message in server.read(written)] == list(range(1_000))

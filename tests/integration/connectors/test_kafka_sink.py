@@ -57,18 +57,18 @@ def numbers(
     return stream.map(text, output_type=Types.STRING())
 
 
-def all_numbers(found: dict[str, list[int]]) -> list[int]:
-    return sorted(number for one in found.values() for number in one)
+def all_numbers(by_key: dict[str, list[int]]) -> list[int]:
+    return sorted(number for numbers in by_key.values() for number in numbers)
 
 
 def builder(servers: dict[str, str], topic: str) -> KafkaSinkBuilder:
     schema = KafkaRecordSerializationSchema.builder().set_topic(topic)
     schema.set_value_serialization_schema(SimpleStringSchema())
-    made = KafkaSink.builder().set_record_serializer(schema.build())
-    made.set_transactional_id_prefix(topic)
+    sink_builder = KafkaSink.builder().set_record_serializer(schema.build())
+    sink_builder.set_transactional_id_prefix(topic)
     for name, value in servers.items():
-        made.set_property(name, value)
-    return made
+        sink_builder.set_property(name, value)
+    return sink_builder
 
 
 @pytest.mark.extended(after=3)
@@ -117,8 +117,10 @@ def test_legacy_producer_is_exactly_once_after_function_failure(
 def test_sink_connects_with_tls_and_password(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     env = StreamExecutionEnvironment.get_execution_environment()
-    made = builder(kafka.secure, topic).set_delivery_guarantee(DeliveryGuarantee.EXACTLY_ONCE)
-    numbers(env).sink_to(made.build())
+    sink_builder = builder(kafka.secure, topic).set_delivery_guarantee(
+        DeliveryGuarantee.EXACTLY_ONCE
+    )
+    numbers(env).sink_to(sink_builder.build())
     env.execute()
     assert all_numbers(read(kafka, topic, keys=False)) == list(range(COUNT))
 
@@ -129,9 +131,9 @@ def test_sink_reports_configuration_and_broker_errors(
     kafka: KafkaServer,
     guarantee: DeliveryGuarantee,
 ) -> None:
-    def message(made: KafkaSinkBuilder) -> str:
+    def message(sink_builder: KafkaSinkBuilder) -> str:
         env = StreamExecutionEnvironment.get_execution_environment()
-        numbers(env).sink_to(made.set_delivery_guarantee(guarantee).build())
+        numbers(env).sink_to(sink_builder.set_delivery_guarantee(guarantee).build())
         with pytest.raises(JobFailedError) as raised:
             env.execute()
         return str(raised.value)
@@ -167,8 +169,10 @@ def test_sink_reports_missing_acls(kafka: KafkaServer) -> None:
 
     def write() -> None:
         env = StreamExecutionEnvironment.get_execution_environment()
-        made = builder(kafka.secure, topic).set_delivery_guarantee(DeliveryGuarantee.EXACTLY_ONCE)
-        numbers(env).sink_to(made.build())
+        sink_builder = builder(kafka.secure, topic).set_delivery_guarantee(
+            DeliveryGuarantee.EXACTLY_ONCE
+        )
+        numbers(env).sink_to(sink_builder.build())
         env.execute()
 
     topic = kafka.new_topic()
@@ -216,9 +220,9 @@ class Writer:
 
 @pytest.fixture
 def writer(kafka: KafkaServer) -> Iterator[Writer]:
-    made = Writer(kafka, kafka.new_topic())
-    yield made
-    made.client.close()
+    writer = Writer(kafka, kafka.new_topic())
+    yield writer
+    writer.client.close()
 
 
 def test_repeated_commit_does_not_commit_a_newer_transaction_with_the_same_id(

@@ -69,10 +69,10 @@ def test_source_reads_each_record_once_in_partition_order(
     for number in range(3):
         kafka.write(topics[0], [f"{number}:{i}" for i in range(2500)], partition=number)
     kafka.write(topics[1], [f"3:{i}" for i in range(10)])
-    found = records_of(source_of(kafka, *topics).build(), parallelism)
+    records = records_of(source_of(kafka, *topics).build(), parallelism)
     for number, count in enumerate([2500, 2500, 2500, 10]):
         prefix = f"{number}:"
-        assert [one for one in found if one.startswith(prefix)] == [
+        assert [record for record in records if record.startswith(prefix)] == [
             f"{prefix}{i}" for i in range(count)
         ]
 
@@ -92,8 +92,8 @@ def test_source_honors_subscription_and_starting_and_stopping_offsets(kafka: Kaf
         "3000",
         "4000",
     ]
-    given = Offsets.offsets({first: 3})
-    assert read(source_of(kafka, topic).set_starting_offsets(given)) == ["4000", "other"]
+    offsets = Offsets.offsets({first: 3})
+    assert read(source_of(kafka, topic).set_starting_offsets(offsets)) == ["4000", "other"]
     ends = Offsets.offsets({first: 2, second: 0})
     assert read(source_of(kafka, topic).set_bounded(ends)) == ["1000", "2000"]
     assert read(source_of(kafka).set_partitions({second})) == ["other"]
@@ -218,15 +218,15 @@ def test_source_reports_configuration_and_connection_errors(kafka: KafkaServer) 
     assert f"cannot find partition {topic}-7" in message(source_of(kafka).set_partitions(missing))
 
     nobody = source_of(kafka, topic).set_bootstrap_servers("127.0.0.1:1")
-    said = message(nobody.set_property("default.api.timeout.ms", "500"))
-    assert "Kafka at 127.0.0.1:1 cannot be reached" in said and "Connection refused" in said
+    error = message(nobody.set_property("default.api.timeout.ms", "500"))
+    assert "Kafka at 127.0.0.1:1 cannot be reached" in error and "Connection refused" in error
 
     wrong = {**kafka.secure, "sasl.password": "wrong"}
-    said = message(source_of(kafka, topic).set_properties(wrong))
-    assert "rejected the user flow" in said and "sasl.password" in said
+    error = message(source_of(kafka, topic).set_properties(wrong))
+    assert "rejected the user flow" in error and "sasl.password" in error
 
-    said = message(source_of(kafka, topic).set_properties({**kafka.secure, "ssl.ca.location": ""}))
-    assert "cannot establish a TLS connection" in said and "ssl.ca.location" in said
+    error = message(source_of(kafka, topic).set_properties({**kafka.secure, "ssl.ca.location": ""}))
+    assert "cannot establish a TLS connection" in error and "ssl.ca.location" in error
     assert "no.such.property" in message(
         source_of(kafka, topic).set_property("no.such.property", "1")
     )
@@ -270,9 +270,9 @@ def test_source_is_exactly_once_when_slots_are_killed(
     source = source_of(kafka, topic).set_group_id(topic).build()
     stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "kafka")
     with stream.map(kills_its_slot).execute_and_collect() as results:
-        found = list(results)
+        records = list(results)
     assert len(list(tmp_path.iterdir())) == 2
-    assert sorted(found) == sorted(f"{number}:{i}" for number in range(3) for i in range(count))
+    assert sorted(records) == sorted(f"{number}:{i}" for number in range(3) for i in range(count))
     # The consumer group's offsets are committed on checkpoints.
     assert max(kafka.committed(topic, topic, 3)) > 0
 
@@ -291,7 +291,7 @@ def test_source_reports_offset_lag_and_error_metrics(
     stream = env.from_source(builder.build(), WatermarkStrategy.no_watermarks(), "kafka")
     stream.sink_to(DiscardingSink())
     client = env.execute_async()
-    wanted = {
+    expected = {
         "numRecordsInErrors": "1",
         "pendingRecords": "0",
         f"KafkaSourceReader.topic.{topic}.partition.0.currentOffset": "2",
@@ -301,11 +301,14 @@ def test_source_reports_offset_lag_and_error_metrics(
     def shown() -> dict[str, str]:
         job = f"/jobs/{client.get_job_id()}"
         [vertex] = client._rest.get(job)["vertices"]
-        names = [f"0.Source__kafka.{name}" for name in wanted]
+        names = [f"0.Source__kafka.{name}" for name in expected]
         path = f"{job}/vertices/{vertex['id']}/metrics?get={','.join(names)}"
-        return {one["id"].partition("kafka.")[2]: one["value"] for one in client._rest.get(path)}
+        return {
+            metric["id"].partition("kafka.")[2]: metric["value"]
+            for metric in client._rest.get(path)
+        }
 
-    await_condition(lambda: shown() == wanted)
+    await_condition(lambda: shown() == expected)
     client.cancel().result()
 
 
@@ -364,9 +367,9 @@ def test_source_reports_missing_acls(kafka: KafkaServer) -> None:
     )
 
     def allow_others(kind: Any, name: str) -> None:
-        pattern, who = ResourcePatternType.LITERAL, "User:other"
+        pattern, principal = ResourcePatternType.LITERAL, "User:other"
         allow = AclPermissionType.ALLOW
-        acl = AclBinding(kind, name, pattern, who, "*", AclOperation.ALL, allow)
+        acl = AclBinding(kind, name, pattern, principal, "*", AclOperation.ALL, allow)
         kafka.admin.create_acls([acl])[acl].result(DEADLINE_S)
 
     topic, group = kafka.new_topic(), f"group-{uuid4()}"
@@ -398,20 +401,20 @@ def test_pausing_partitions_loses_no_records(kafka: KafkaServer) -> None:
     reader = KafkaReader(context, schema, settings)
     reader.add_splits([KafkaPartitionSplit(topic, number, 0, count) for number in range(2)])
     reader.start()
-    found: dict[str, list[str]] = {f"{topic}-0": [], f"{topic}-1": []}
-    first, second = found
+    by_partition: dict[str, list[str]] = {f"{topic}-0": [], f"{topic}-1": []}
+    first, second = by_partition
     paused, pauses = False, 0
-    while sum(map(len, found.values())) < 2 * count:
+    while sum(map(len, by_partition.values())) < 2 * count:
         polled = reader.poll_next(300)
         if isinstance(polled, SplitBatch) and polled.batch is not None:
-            found[polled.split_id] += polled.batch.rows()
-            wanted = len(found[first]) > len(found[second]) + 500
-            if wanted != paused:
-                paused, pauses = wanted, pauses + wanted
+            by_partition[polled.split_id] += polled.batch.rows()
+            should_pause = len(by_partition[first]) > len(by_partition[second]) + 500
+            if should_pause != paused:
+                paused, pauses = should_pause, pauses + should_pause
                 reader.pause_or_resume_splits(*([[first], []] if paused else [[], [first]]))
         elif polled is InputStatus.NOTHING_AVAILABLE:
             assert woken.wait(DEADLINE_S)
             woken.clear()
     reader.close()
     assert pauses
-    assert found[first] == found[second] == list(map(str, range(count)))
+    assert by_partition[first] == by_partition[second] == list(map(str, range(count)))

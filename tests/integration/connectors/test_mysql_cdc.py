@@ -101,9 +101,9 @@ def test_resuming_from_a_purged_binlog_raises_an_error_about_lost_changes(
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
     start = reader.prepare(Startup())
-    gone = start._replace(position=start.position._replace(file="binlog.009999"))
+    purged = start._replace(position=start.position._replace(file="binlog.009999"))
     with pytest.raises(InputLostError, match="changes since binlog.009999:.* are lost"):
-        logged(reader, gone, 1)
+        logged(reader, purged, 1)
 
 
 def test_reading_resumes_on_another_server_by_gtids(server: DatabaseServer) -> None:

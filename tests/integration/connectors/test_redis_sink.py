@@ -49,21 +49,21 @@ class Pairs(RedisMapper):
 
 
 def config(redis: Service) -> FlinkJedisPoolConfig.Builder:
-    made = FlinkJedisPoolConfig.Builder().set_host("127.0.0.1").set_port(redis.port)
-    return made.set_password(redis.password)
+    builder = FlinkJedisPoolConfig.Builder().set_host("127.0.0.1").set_port(redis.port)
+    return builder.set_password(redis.password)
 
 
-def write(mapper: RedisMapper, made: FlinkJedisPoolConfig.Builder, *records: Any) -> None:
+def write(mapper: RedisMapper, builder: FlinkJedisPoolConfig.Builder, *records: Any) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
-    env.from_collection(list(records)).add_sink(RedisSink(made.build(), mapper))
+    env.from_collection(list(records)).add_sink(RedisSink(builder.build(), mapper))
     env.execute()
 
 
 @pytest.fixture
 def client(redis: Service) -> Iterator[Redis]:
-    with Redis(port=redis.port, password=redis.password, decode_responses=True) as made:
-        made.flushall()
-        yield made
+    with Redis(port=redis.port, password=redis.password, decode_responses=True) as client:
+        client.flushall()
+        yield client
 
 
 def test_sink_writes_the_expected_values_with_each_redis_command(
@@ -173,14 +173,16 @@ def test_retry_does_not_repeat_commands_that_follow_a_rejected_command(
 
 
 def test_sink_connects_with_tls_and_password(redis: Service, client: Redis) -> None:
-    made = config(redis).set_port(redis.port + 1).set_ssl(str(redis.directory / "data" / "ca.pem"))
-    made.set_username("flow").set_database(1)
-    write(Pairs(RedisCommand.SET), made, ("a", 1))
+    builder = (
+        config(redis).set_port(redis.port + 1).set_ssl(str(redis.directory / "data" / "ca.pem"))
+    )
+    builder.set_username("flow").set_database(1)
+    write(Pairs(RedisCommand.SET), builder, ("a", 1))
     assert client.get("a") is None
     with Redis(port=redis.port, password=redis.password, db=1, decode_responses=True) as other:
         assert other.get("a") == "1"
     with pytest.raises(JobFailedError, match=f"{redis.port + 1} failed for user flow"):
-        write(Pairs(RedisCommand.SET), made.set_password("wrong"), ("a", 1))
+        write(Pairs(RedisCommand.SET), builder.set_password("wrong"), ("a", 1))
 
 
 def test_sink_reports_rejected_commands_invalid_values_and_connection_errors(

@@ -115,10 +115,10 @@ def test_messages_without_known_schema_are_emitted_to_side_output(
     builder = source(kafka, topic, AvroReader.for_generic(schema, registry))
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
-    found = builder.side_output_deserialization_errors(tag).build()
-    stream = env.from_source(found, WatermarkStrategy.no_watermarks(), "Kafka")
-    good = stream.map(lambda one: ("good", one["id"]))
-    bad = stream.get_side_output(tag).map(lambda one: (one.record.offset, one.reason))
+    kafka_source = builder.side_output_deserialization_errors(tag).build()
+    stream = env.from_source(kafka_source, WatermarkStrategy.no_watermarks(), "Kafka")
+    good = stream.map(lambda record: ("good", record["id"]))
+    bad = stream.get_side_output(tag).map(lambda failure: (failure.record.offset, failure.reason))
     with good.union(bad).execute_and_collect() as results:
         records = dict(results)
     assert records.pop("good") == "b"

@@ -52,12 +52,12 @@ def random_rows(rng: Random, count: int = 100) -> list[Row]:
     days = [None, datetime.date(2024, 2, 29), datetime.date(1969, 12, 31)]
     names = [None, "a b/c%=", "ü", "x" * 100]
     cents = [None, *range(-2, 3)]
-    made = []
+    rows = []
     for number in range(count):
         cent = rng.choice(cents)
         price = None if cent is None else Decimal(cent).scaleb(-2)
-        made.append(Row(id=number, name=rng.choice(names), day=rng.choice(days), price=price))
-    return made
+        rows.append(Row(id=number, name=rng.choice(names), day=rng.choice(days), price=price))
+    return rows
 
 
 def read_by_others(path: Path | str) -> Iterator[Row]:
@@ -180,9 +180,9 @@ def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
         await_condition(lambda before=before: copied() > before, pause_s=0.1)
         for process in cluster.processes:
             forked = [
-                one
-                for one in psutil.Process(process.pid).children(recursive=True)
-                if one.ppid() != process.pid
+                child
+                for child in psutil.Process(process.pid).children(recursive=True)
+                if child.ppid() != process.pid
             ]
             if forked:
                 os.kill(forked[0].pid, signal.SIGKILL)
@@ -242,7 +242,7 @@ def test_all_types_round_trip(tables: TableEnvironment, tmp_path: Path) -> None:
         "i": ("DECIMAL(20, 3)", "CAST(12.345 AS DECIMAL(20, 3))"),
         "j": ("BOOLEAN", "TRUE"),
     }
-    parted = {f"p{name}": one for name, one in columns.items() if name not in "cfgh"}
+    parted = {f"p{name}": column for name, column in columns.items() if name not in "cfgh"}
     every = {**columns, **parted}
     declared = ", ".join([f"{name} {kind}" for name, (kind, _) in every.items()])
     tables.execute_sql(
@@ -265,8 +265,8 @@ def test_time_travel_reads_earlier_versions(tables: TableEnvironment, tmp_path: 
     for number in range(3):
         write_deltalake(path, pa.table({"id": [number]}), mode="append")
     moments = {
-        one["version"]: datetime.datetime.fromtimestamp(one["timestamp"] / 1000, datetime.UTC)
-        for one in DeltaTable(path).history()
+        commit["version"]: datetime.datetime.fromtimestamp(commit["timestamp"] / 1000, datetime.UTC)
+        for commit in DeltaTable(path).history()
     }
 
     def check(source: Any, count: int, first: int = 0) -> None:
@@ -301,7 +301,7 @@ def test_streaming_read_fails_on_deletes_and_updates_unless_set_to_ignore_them(
 
     def read(change: Callable[[Any], Any], *expected: int) -> None:
         source = DeltaSource.for_continuous_row_data(path).starting_version(0)
-        check_source(change(source).build(), [Row(id=one) for one in expected])
+        check_source(change(source).build(), [Row(id=number) for number in expected])
 
     with pytest.raises(FlowyarnError, match="version 2 .* deletes rows"):
         read(lambda source: source)
@@ -344,11 +344,11 @@ def test_invalid_table_definitions_are_rejected(
     tmp_path: Path,
 ) -> None:
     parted = f"PARTITIONED BY ({keys})" if keys else ""
-    given = "".join([f", {options}"] if options else [])
+    extra_options = "".join([f", {options}"] if options else [])
     with pytest.raises(FlowyarnError, match=message):
         tables.execute_sql(
             f"CREATE TABLE given ({columns}) {parted} "
-            f"WITH ('connector' = 'delta', 'table-path' = '{tmp_path / 'x'}'{given})"
+            f"WITH ('connector' = 'delta', 'table-path' = '{tmp_path / 'x'}'{extra_options})"
         )
         tables.execute_sql(f"INSERT INTO given VALUES ({values})").wait()
 
@@ -376,8 +376,8 @@ def test_sink_rejects_table_with_constraints(tmp_path: Path) -> None:
     write_deltalake(path, pa.table({"id": [1], "name": ["x"]}))
     DeltaTable(path).alter.add_constraint({"small": "id < 9"})
     env = StreamExecutionEnvironment.get_execution_environment()
-    given = Types.ROW_NAMED(["id", "name"], [Types.LONG(), Types.STRING()])
-    rows = env.from_collection([(1, "x")], given)
+    row_type = Types.ROW_NAMED(["id", "name"], [Types.LONG(), Types.STRING()])
+    rows = env.from_collection([(1, "x")], row_type)
     rows.sink_to(DeltaSink(path, FIELDS))
     with pytest.raises(FlowyarnError, match="has delta.constraints.small"):
         env.execute()
@@ -389,10 +389,10 @@ def test_expired_transaction_ids_cause_no_duplicates(tmp_path: Path) -> None:
     retention = {"delta.setTransactionRetentionDuration": "interval 0 days"}
     old = CommitProperties(app_transactions=[Transaction("sink", 1, 1)])
     write_deltalake(path, pa.table({"id": [1]}), configuration=retention, commit_properties=old)
-    [known] = DeltaTable(path).file_uris()
+    [uri] = DeltaTable(path).file_uris()
     committer = DeltaCommitter(path, DeltaTable(path))
     assert DeltaTable(path).transaction_version("sink") is None
-    assert not committer.commit([DataFile("sink", 1, known, 1)])
+    assert not committer.commit([DataFile("sink", 1, uri, 1)])
     assert len(DeltaTable(path).file_uris()) == 1
 
 
@@ -470,7 +470,7 @@ def test_source_reads_table_with_deletion_vectors_and_column_mapping(tmp_path: P
     source = DeltaSource.for_bounded_row_data(str(tmp_path)).build()
     with env.from_source(source, None, "rows").execute_and_collect() as rows:
         assert [tuple(row) for row in rows] == [
-            (one, "a") for one in range(100) if one not in (0, 3)
+            (number, "a") for number in range(100) if number not in (0, 3)
         ]
     with pytest.raises(FlowyarnError, match="cannot be overwritten: it has deletion vectors"):
         committer = DeltaCommitter(str(tmp_path), DeltaTable(tmp_path))

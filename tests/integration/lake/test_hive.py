@@ -66,8 +66,8 @@ def test_partitions_are_read_from_metastore_locations(
         write(form, directory / place / "part-0", pa.table({"ID": [number, number + 10]}))
         files = storage(form, f"file:{directory}/{place}", columns)
         add_partition(metastore.client, database, "orders", values, files)
-    gone = storage("parquet", f"file:{directory}/gone", columns)
-    add_partition(metastore.client, database, "orders", ("2026-12-23", "0"), gone)
+    missing = storage("parquet", f"file:{directory}/gone", columns)
+    add_partition(metastore.client, database, "orders", ("2026-12-23", "0"), missing)
     (directory / "gone").rmdir()
 
     name = f"hive.{database}.orders"
@@ -235,8 +235,8 @@ def test_random_tables_are_read_correctly(
         key = expected[0][-1]
         literal = {str: f"'{key}'", int: str(key)}.get(type(key), f"DATE '{key}'")
         query = f"SELECT {columns[0]} FROM hive.{database}.{name} WHERE k > {literal}"
-        wanted = [row[:1] for row in expected if row[-1] > key]
-        assert rows(tables, query) == sorted(wanted, key=repr), f"seed {seed}, WHERE"
+        matching = [row[:1] for row in expected if row[-1] > key]
+        assert rows(tables, query) == sorted(matching, key=repr), f"seed {seed}, WHERE"
 
 
 def _session(metastore: MetastoreServer) -> TableEnvironment:
@@ -312,13 +312,13 @@ def test_non_hive_table_definitions_are_stored_as_flink_properties_in_metastore(
     )
     tables.execute_sql(f"INSERT INTO hive.{database}.lines VALUES (1), (2)").wait()
     assert rows(_session(metastore), f"SELECT * FROM {database}.lines") == [(1, 2), (2, 4)]
-    kept = metastore.client.table(database, "lines")
-    assert kept is not None and kept.parameters is not None
-    assert kept.parameters["flink.connector"] == "filesystem"
-    assert kept.parameters["flink.schema.1.expr"] == "id * 2"
+    table = metastore.client.table(database, "lines")
+    assert table is not None and table.parameters is not None
+    assert table.parameters["flink.connector"] == "filesystem"
+    assert table.parameters["flink.schema.1.expr"] == "id * 2"
     tables.execute_sql(f"ALTER TABLE hive.{database}.lines SET ('csv.field-delimiter' = ';')")
-    kept = metastore.client.table(database, "lines")
-    assert kept is not None and (kept.parameters or {})["flink.csv.field-delimiter"] == ";"
+    table = metastore.client.table(database, "lines")
+    assert table is not None and (table.parameters or {})["flink.csv.field-delimiter"] == ";"
     tables.execute_sql(f"DROP TABLE hive.{database}.lines")
     assert metastore.client.tables(database) == []
 

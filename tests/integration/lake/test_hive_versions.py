@@ -60,12 +60,15 @@ def server(request: pytest.FixtureRequest) -> Iterator[MetastoreServer]:
     """Yield a running Metastore. If it uses Kerberos, obtain a ticket for this process."""
     version, has_kerberos = request.param
     settings = {"HIVE_VERSION": version, "HIVE_TOKEN_SECONDS": str(TOKEN_S)}
-    with running_metastore(has_kerberos, **settings) as made, pytest.MonkeyPatch.context() as patch:
+    with (
+        running_metastore(has_kerberos, **settings) as server,
+        pytest.MonkeyPatch.context() as patch,
+    ):
         if has_kerberos:
-            patch.setenv("KRB5_CONFIG", str(made.realm / "krb5.conf"))
-            patch.setenv("KRB5CCNAME", f"FILE:{made.directory}/tickets")
-            subprocess.run(["kinit", "-kt", str(made.realm / "flow.keytab"), "flow"], check=True)
-        yield made
+            patch.setenv("KRB5_CONFIG", str(server.realm / "krb5.conf"))
+            patch.setenv("KRB5CCNAME", f"FILE:{server.directory}/tickets")
+            subprocess.run(["kinit", "-kt", str(server.realm / "flow.keytab"), "flow"], check=True)
+        yield server
 
 
 @pytest.fixture
@@ -123,8 +126,8 @@ def test_query_filter_prunes_partitions_written_by_insert_statements(
         "d >= DATE '2026-01-09'",
         "n = 9 OR d = DATE '2026-01-10'",
     ):
-        found = rows(tables, f"SELECT id FROM t WHERE {condition}")
-        assert found == [(10,), (10,), (9,), (9,)], condition
+        actual = rows(tables, f"SELECT id FROM t WHERE {condition}")
+        assert actual == [(10,), (10,), (9,), (9,)], condition
 
 
 def test_tables_are_created_altered_and_dropped(server: MetastoreServer, directory: Path) -> None:
@@ -145,7 +148,7 @@ def test_tables_are_created_altered_and_dropped(server: MetastoreServer, directo
     assert tables.list_tables() == ["lent2", "own2"]
     run("DROP TABLE own2")
     run("DROP TABLE lent2")
-    assert [one.name for one in directory.iterdir()] == ["x"], (
+    assert [path.name for path in directory.iterdir()] == ["x"], (
         "only files under an explicit 'path' should remain"
     )
     run("CREATE TABLE last (id INT) WITH ('connector' = 'hive')")
@@ -167,8 +170,8 @@ def test_non_hive_table_definitions_are_stored_in_metastore(
     tables.execute_sql("ALTER TABLE t RENAME TO u")
     tables.execute_sql("INSERT INTO u VALUES (1), (2)").wait()
     assert rows(session(server), f"SELECT * FROM {database}.u") == [(1, 2), (2, 4)]
-    kept = server.client.table(database, "u")
-    assert kept is not None and (kept.parameters or {})["flink.csv.field-delimiter"] == ";"
+    created = server.client.table(database, "u")
+    assert created is not None and (created.parameters or {})["flink.csv.field-delimiter"] == ";"
     tables.execute_sql("DROP TABLE u")
     assert server.client.tables(database) == []
 
@@ -185,9 +188,9 @@ def test_iceberg_tables_are_created_altered_and_dropped(
     run("ALTER TABLE t ADD more DOUBLE")
     # Native Hive tables do not support this because Hive identifies columns by position.
     run("ALTER TABLE t DROP old")
-    known = server.client.table(database, "t")
-    assert known is not None and known.storage is not None
-    assert [one.name for one in known.storage.columns or ()] == ["id", "k", "more"]
+    existing = server.client.table(database, "t")
+    assert existing is not None and existing.storage is not None
+    assert [column.name for column in existing.storage.columns or ()] == ["id", "k", "more"]
     run("ALTER TABLE t RENAME TO u")
     run("INSERT INTO u VALUES (2, 2, 0.5)").wait()
     assert tables.list_tables() == ["u"]
@@ -253,7 +256,7 @@ def test_metastore_delegation_token_expires_unless_job_manager_refreshes_it(
     if not has_keytab and "4.0.1" not in request.node.name:
         reason = "Hive 2.3.9 and 3.1.3 answer a renewal with a later end, but do not store it"
         request.applymarker(pytest.mark.xfail(reason=reason, raises=AuthenticationError))
-    kept = new_token(server.client, "flow")
+    token = new_token(server.client, "flow")
     keytab = Keytab(str(server.realm / "flow.keytab"), "flow", str(tmp_path / "of-keytab"))
 
     def hand_out(tokens: Sequence[Token]) -> None:
@@ -269,20 +272,20 @@ def test_metastore_delegation_token_expires_unless_job_manager_refreshes_it(
         return done.returncode == 0
 
     async def outlive_a_younger_token() -> None:
-        given = (keytab, hand_out) if has_keytab else (None, None)
-        keeping = asyncio.ensure_future(keep_metastore_token("flow", *given))
+        credentials = (keytab, hand_out) if has_keytab else (None, None)
+        keeping = asyncio.ensure_future(keep_metastore_token("flow", *credentials))
         # Repeat so that a single renewal at startup cannot pass the test.
         for _ in range(2):
             left_alone = new_token(server.client, "flow")
             assert await asyncio.to_thread(is_believed, left_alone)
             await asyncio.to_thread(
-                await_condition, lambda one=left_alone: not is_believed(one), 60, 1
+                await_condition, lambda token=left_alone: not is_believed(token), 60, 1
             )
         assert "default" in Metastore(settings).databases()
         keeping.cancel()
 
     # Simulate a container, which has a token but no ticket.
-    hand_out([kept])
+    hand_out([token])
     monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/none")
     monkeypatch.setenv("HIVE_CONF_DIR", server.conf_dir)

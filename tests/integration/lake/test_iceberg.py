@@ -54,17 +54,17 @@ def random_rows(rng: Random, count: int = 100) -> list[Row]:
     In partitioned tables, each combination of values produces one file per checkpoint.
     """
     names = [None, "a b/c%=", "ü", "x" * 100, ""]
-    made = []
+    rows = []
     for number in range(count):
         at = datetime.datetime(1969, 12, 31) + datetime.timedelta(hours=rng.randrange(0, 72, 20))
         day = rng.choice([None, at.date()])
         name = rng.choice(names)
-        made.append(Row(id=number, name=name, at=rng.choice([None, at]), day=day))
-    return made
+        rows.append(Row(id=number, name=name, at=rng.choice([None, at]), day=day))
+    return rows
 
 
 def read_by_others(loader: TableLoader) -> list[Row]:
-    return [Row(**one) for one in loader.load().scan().to_arrow().to_pylist()]
+    return [Row(**row) for row in loader.load().scan().to_arrow().to_pylist()]
 
 
 DIVISIONS: list[list[tuple[str, Any]]] = [
@@ -96,7 +96,7 @@ def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) ->
     table = loader.load()
     directory = Path(table.location().removeprefix("file://"), "data")
     written = {str(path) for path in directory.rglob("*.parquet")}
-    assert written == {one.removeprefix("file://") for one in append.known_paths(table)}
+    assert written == {path.removeprefix("file://") for path in append.known_paths(table)}
     source = IcebergSource.for_row_data().table_loader(loader)
     if seed % 2:
         source.streaming(True).monitor_interval(Duration.of_millis(1))
@@ -202,8 +202,8 @@ def test_files_with_older_partition_spec_are_committed(catalog: CatalogLoader) -
     assert not IcebergCommitter(loader).commit([old, new])
     assert ids(loader) == [1, 2]
     for number in (1, 2):
-        found = loader.load().scan(row_filter=f"day = '2024-01-0{number}'").to_arrow()
-        assert found["id"].to_pylist() == [number]
+        scanned = loader.load().scan(row_filter=f"day = '2024-01-0{number}'").to_arrow()
+        assert scanned["id"].to_pylist() == [number]
 
 
 def test_commits_merge_iceberg_manifest_files_to_limit_their_number(catalog: CatalogLoader) -> None:
@@ -257,8 +257,8 @@ def load():
     except BaseException as error:
         errors.append(error)
 threads = [threading.Thread(target=load) for _ in range(4)]
-[one.start() for one in threads]
-[one.join() for one in threads]
+[thread.start() for thread in threads]
+[thread.join() for thread in threads]
 assert not errors, errors
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=DEADLINE_S)
@@ -385,9 +385,9 @@ def test_streaming_read_fails_when_a_snapshot_deletes_rows(catalog: CatalogLoade
 def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     options = {"type": "iceberg", **catalog.options}
-    given = ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
+    properties = ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
     run = tables.execute_sql
-    run(f"CREATE CATALOG lake WITH ({given})")
+    run(f"CREATE CATALOG lake WITH ({properties})")
     run("USE lake.sales")
     run(
         "CREATE TABLE visits (id BIGINT NOT NULL, at TIMESTAMP_LTZ(6), price DECIMAL(10, 2), "
@@ -404,7 +404,7 @@ def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None
     run("ALTER TABLE visits ADD (guests INT)")
     run("ALTER TABLE visits SET ('owner' = 'me')")
     schema = catalog.load().load_table("sales.visits").schema()
-    assert [one.name for one in schema.fields][-3:] == ["labels", "place", "guests"]
+    assert [field.name for field in schema.fields][-3:] == ["labels", "place", "guests"]
     query = "SELECT labels, guests FROM visits WHERE place = 'here' AND id < 2"
     with run(query).collect() as rows:
         assert [list(row) for row in rows] == [[["x"], None]]
@@ -420,8 +420,8 @@ def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None
 def test_updating_query_can_write_to_a_table_only_in_upsert_mode(catalog: CatalogLoader) -> None:
     """The query replaces both its own earlier results and rows from a previous query."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
-    given = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
-    tables.execute_sql(f"CREATE CATALOG lake WITH ('type' = 'iceberg', {given})")
+    properties = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
+    tables.execute_sql(f"CREATE CATALOG lake WITH ('type' = 'iceberg', {properties})")
     tables.execute_sql(
         "CREATE TABLE lake.sales.t (k STRING, n BIGINT, PRIMARY KEY (k) NOT ENFORCED)"
     )

@@ -38,19 +38,19 @@ def catalog(tmp_path: Path) -> CatalogLoader:
 
 def grow(loader: TableLoader, *numbers: int) -> list[int]:
     """Add one snapshot per number, each with a distinct timestamp, and return their IDs."""
-    table, made = loader.load(), []
+    table, snapshot_ids = loader.load(), []
     for number in numbers:
         await_condition(lambda: SystemClock().now_ms() > table.metadata.last_updated_ms)
         append.append(table, "sink", [data_file(loader, "sink", number)])
-        made.append(table.snapshots()[-1].snapshot_id)
-    return made
+        snapshot_ids.append(table.snapshots()[-1].snapshot_id)
+    return snapshot_ids
 
 
 def expire_at(table: Table, now_ms: int) -> list[int]:
     """Expire snapshots as of `now_ms` and return the IDs of the remaining snapshots."""
     properties = {"flowyarn.expire-snapshots": "true", **table.properties}
     expire(table, Retention.of(properties, "the table"), now_ms)
-    return [one.snapshot_id for one in table.refresh().snapshots()]
+    return [snapshot.snapshot_id for snapshot in table.refresh().snapshots()]
 
 
 def later(days: int) -> int:
@@ -59,17 +59,19 @@ def later(days: int) -> int:
 
 def referred_to(table: Table) -> set[str]:
     """Return the files that any snapshot references, by reading every manifest."""
-    manifests = {one for snapshot in table.snapshots() for one in snapshot.manifests(table.io)}
-    entries = [entry for one in manifests for entry in one.fetch_manifest_entry(table.io)]
-    paths = [one.manifest_list for one in table.snapshots()]
-    paths += [one.manifest_path for one in manifests]
-    paths += [one.data_file.file_path for one in entries]
-    return {one.removeprefix("file://") for one in paths}
+    manifests = {
+        manifest for snapshot in table.snapshots() for manifest in snapshot.manifests(table.io)
+    }
+    entries = [entry for manifest in manifests for entry in manifest.fetch_manifest_entry(table.io)]
+    paths = [snapshot.manifest_list for snapshot in table.snapshots()]
+    paths += [manifest.manifest_path for manifest in manifests]
+    paths += [entry.data_file.file_path for entry in entries]
+    return {path.removeprefix("file://") for path in paths}
 
 
 def on_disk(table: Table) -> set[str]:
     files = Path(table.location().removeprefix("file://")).rglob("*")
-    return {str(one) for one in files if one.suffix in (".avro", ".parquet")}
+    return {str(file) for file in files if file.suffix in (".avro", ".parquet")}
 
 
 def test_sink_expires_old_snapshots_periodically_as_it_commits(
@@ -101,9 +103,9 @@ def test_expiry_deletes_unreferenced_files(seed: int, catalog: CatalogLoader) ->
     grow(loader, 1)
     table, removed = loader.load(), 0
     for number in range(2, 40):
-        some = rng.choice(table.refresh().snapshots())
+        snapshot = rng.choice(table.refresh().snapshots())
         action = rng.choice(["add", "add", "add", "delete", "again", "tag", "branch", "back"])
-        files = [one.file for one in table.scan(snapshot_id=some.snapshot_id).plan_files()]
+        files = [task.file for task in table.scan(snapshot_id=snapshot.snapshot_id).plan_files()]
         now = append.known_paths(table)
         if action == "add":
             grow(loader, number)
@@ -115,9 +117,9 @@ def test_expiry_deletes_unreferenced_files(seed: int, catalog: CatalogLoader) ->
                 adding = changes.update_snapshot(branch=branch).fast_append()
                 adding.append_data_file(files[0]).commit()
         elif action == "tag":
-            table.manage_snapshots().create_tag(some.snapshot_id, f"t{number % 2}").commit()
+            table.manage_snapshots().create_tag(snapshot.snapshot_id, f"t{number % 2}").commit()
         elif action == "back":
-            table.manage_snapshots().set_current_snapshot(some.snapshot_id).commit()
+            table.manage_snapshots().set_current_snapshot(snapshot.snapshot_id).commit()
         if rng.random() < 0.3:
             refs, before = table.refresh().refs(), on_disk(table)
             expire_at(table, rng.choice(table.snapshots()).timestamp_ms)
@@ -129,13 +131,13 @@ def test_expiry_deletes_unreferenced_files(seed: int, catalog: CatalogLoader) ->
 
 def test_default_retention_allows_five_days_of_time_travel(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
-    made = grow(loader, 1, 2, 3)
+    snapshot_ids = grow(loader, 1, 2, 3)
     table = loader.load()
-    assert expire_at(table, later(4)) == made
+    assert expire_at(table, later(4)) == snapshot_ids
     second_ms = table.snapshots()[1].timestamp_ms
-    assert expire_at(table, second_ms + 5 * DAY_MS - 1) == made
-    assert expire_at(table, second_ms + 5 * DAY_MS) == made[1:]
-    assert expire_at(table, later(6)) == made[2:]
+    assert expire_at(table, second_ms + 5 * DAY_MS - 1) == snapshot_ids
+    assert expire_at(table, second_ms + 5 * DAY_MS) == snapshot_ids[1:]
+    assert expire_at(table, later(6)) == snapshot_ids[2:]
 
 
 @pytest.mark.parametrize(
@@ -146,44 +148,48 @@ def test_table_properties_can_keep_snapshots_past_the_default_retention(
     properties: dict[str, str], left: int, catalog: Any
 ) -> None:
     loader = new_table(catalog, **properties)
-    made = grow(loader, 1, 2, 3)
-    assert expire_at(loader.load(), later(100)) == made[-left:]
+    snapshot_ids = grow(loader, 1, 2, 3)
+    assert expire_at(loader.load(), later(100)) == snapshot_ids[-left:]
 
 
 def test_branches_and_tags_have_their_own_retention(catalog: CatalogLoader) -> None:
     loader = new_table(catalog, **{"history.expire.max-ref-age-ms": str(20 * DAY_MS)})
-    made = grow(loader, 1, 2, 3, 4, 5, 6)
+    snapshot_ids = grow(loader, 1, 2, 3, 4, 5, 6)
     table = loader.load()
-    table.manage_snapshots().create_tag(made[0], "old", max_ref_age_ms=10 * DAY_MS).commit()
-    table.manage_snapshots().create_branch(made[3], "side", min_snapshots_to_keep=2).commit()
-    table.manage_snapshots().create_branch(made[5], "main", min_snapshots_to_keep=2).commit()
-    made += grow(loader, 7)
+    table.manage_snapshots().create_tag(snapshot_ids[0], "old", max_ref_age_ms=10 * DAY_MS).commit()
+    table.manage_snapshots().create_branch(
+        snapshot_ids[3], "side", min_snapshots_to_keep=2
+    ).commit()
+    table.manage_snapshots().create_branch(
+        snapshot_ids[5], "main", min_snapshots_to_keep=2
+    ).commit()
+    snapshot_ids += grow(loader, 7)
     second_ms = table.snapshots()[1].timestamp_ms
-    assert expire_at(table.refresh(), later(6)) == [made[at] for at in (0, 2, 3, 5, 6)]
+    assert expire_at(table.refresh(), later(6)) == [snapshot_ids[at] for at in (0, 2, 3, 5, 6)]
     assert table.snapshot_as_of_timestamp(second_ms) is None, (
         "must not resolve to the tag's snapshot"
     )
-    assert {one.snapshot_id for one in table.history()} == set(made[5:])
-    assert expire_at(table, later(11)) == [made[at] for at in (2, 3, 5, 6)]
-    assert expire_at(table, later(21)) == made[5:]
+    assert {entry.snapshot_id for entry in table.history()} == set(snapshot_ids[5:])
+    assert expire_at(table, later(11)) == [snapshot_ids[at] for at in (2, 3, 5, 6)]
+    assert expire_at(table, later(21)) == snapshot_ids[5:]
     assert list(table.refs()) == ["main"]
 
 
 def test_concurrently_created_tag_retains_its_snapshot(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
-    made = grow(loader, 1, 2, 3)
+    snapshot_ids = grow(loader, 1, 2, 3)
     table = loader.load()
-    loader.load().manage_snapshots().create_tag(made[0], "late").commit()
+    loader.load().manage_snapshots().create_tag(snapshot_ids[0], "late").commit()
     with pytest.raises(CommitFailedException):
         expire_at(table, later(6))
-    assert expire_at(table.refresh(), later(6)) == [made[0], made[2]]
+    assert expire_at(table.refresh(), later(6)) == [snapshot_ids[0], snapshot_ids[2]]
 
 
 def test_lagging_reader_fails_instead_of_skipping_expired_snapshots(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     reader = Snapshots(loader, ["id"], ScanOptions(interval_ms=1), None)
     empty = reader.since(None).seen
-    made = grow(loader, 1, 2, 3)
+    snapshot_ids = grow(loader, 1, 2, 3)
     assert len(reader.since(empty).commits) == 3
     since = StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
     by_time = Snapshots(
@@ -191,13 +197,13 @@ def test_lagging_reader_fails_instead_of_skipping_expired_snapshots(catalog: Cat
     )
     assert len(by_time.since(None).commits) == 3
     expire_at(loader.load(), later(6))
-    for seen in (empty, made[0]):
+    for seen in (empty, snapshot_ids[0]):
         with pytest.raises(InputError, match="expired before this job read them"):
             reader.since(seen)
     with pytest.raises(InputError, match="since 1 ms may have expired"):
         by_time.since(None)
     grow(loader, 4)
-    assert len(reader.since(made[2]).commits) == 1
+    assert len(reader.since(snapshot_ids[2]).commits) == 1
 
 
 @pytest.mark.parametrize("key", ["gc.enabled", "history.expire.max-snapshot-age-ms"])

@@ -86,8 +86,8 @@ def test_streaming_copy_of_a_table_is_exactly_once_when_processes_are_killed(
     """One job writes a table and a second job copies it while slots are killed."""
     go, count = directory / "go", 500
     tables = [TableLoader(catalog, database, name) for name in ("first", "second")]
-    for one in tables:
-        catalog.load().create_table((database, one.table), SCHEMA)
+    for table in tables:
+        catalog.load().create_table((database, table.table), SCHEMA)
     with tables[0].load().update_spec() as spec:
         spec.add_field("name", IdentityTransform(), "name")
         spec.add_field("id", BucketTransform(2), "part")
@@ -123,14 +123,14 @@ def test_streaming_copy_of_a_table_is_exactly_once_when_processes_are_killed(
         await_condition(lambda before=before: row_count(tables[1]) > before, 60, 0.1)
         for process in cluster.processes:
             family = psutil.Process(process.pid).children(recursive=True)
-            forked = [one for one in family if one.ppid() != process.pid]
+            forked = [member for member in family if member.ppid() != process.pid]
             if forked:
                 os.kill(forked[0].pid, signal.SIGKILL)
     go.touch()
     writing.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: row_count(tables[1]) >= count, 60, 0.1)
     copying.cancel().result(DEADLINE_S)
-    assert [ids(one) for one in tables] == [list(range(count))] * 2
+    assert [ids(table) for table in tables] == [list(range(count))] * 2
 
 
 def test_concurrent_writers_do_not_overwrite_each_others_commits(
@@ -198,9 +198,9 @@ def test_iceberg_tables_are_shared_by_hive_and_iceberg_catalogs(
     for name in ("lake", "hive"):
         with run(f"SELECT id FROM {name}.{database}.t WHERE k = 'a'").collect() as rows:
             assert sorted([row[0] for row in rows]) == [1, 3]
-    known = metastore.client.table(database, "t")
-    assert known is not None and known.storage is not None and known.storage.serde is not None
-    assert known.storage.serde.library == "org.apache.iceberg.mr.hive.HiveIcebergSerDe"
+    table = metastore.client.table(database, "t")
+    assert table is not None and table.storage is not None and table.storage.serde is not None
+    assert table.storage.serde.library == "org.apache.iceberg.mr.hive.HiveIcebergSerDe"
     with pytest.raises(FlowyarnError, match="no Iceberg table"):
         IcebergSink(TableLoader(catalog, database, "plain")).check_job({})
     with pytest.raises(FlowyarnError, match="does not support views"):

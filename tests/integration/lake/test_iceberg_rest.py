@@ -41,8 +41,8 @@ def new_table(catalog: CatalogLoader, **properties: str) -> TableLoader:
 
 def session(catalog: CatalogLoader) -> TableEnvironment:
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
-    given = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
-    tables.execute_sql(f"CREATE CATALOG lake WITH ('type' = 'iceberg', {given})")
+    properties = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
+    tables.execute_sql(f"CREATE CATALOG lake WITH ('type' = 'iceberg', {properties})")
     return tables
 
 
@@ -73,10 +73,10 @@ def test_tables_are_created_altered_and_dropped(catalog: CatalogLoader) -> None:
     ):
         run(f"ALTER TABLE t {change}")
     run("INSERT INTO u VALUES (3, ARRAY['w'], 'a', 0.5)").wait()
-    found = rows(session(catalog), "SELECT * FROM lake.made.u WHERE k = 'a'")
-    assert found == [(1, ["y"], "a", None), (3, ["w"], "a", 0.5)]
+    actual = rows(session(catalog), "SELECT * FROM lake.made.u WHERE k = 'a'")
+    assert actual == [(1, ["y"], "a", None), (3, ["w"], "a", 0.5)]
     table = catalog.load_table("made", "u")
-    assert [one.name for one in table.spec().fields] == ["k"]
+    assert [field.name for field in table.spec().fields] == ["k"]
     assert table.properties["color"] == "blue" and "size" not in table.properties
     assert tables.list_tables() == ["u"]
     run("DROP TABLE u")
@@ -88,11 +88,11 @@ def test_tables_are_created_altered_and_dropped(catalog: CatalogLoader) -> None:
 
 def test_iceberg_sink_writes_each_row_exactly_once(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
-    given = [Row(id=number, name="x", at=None, day=None) for number in range(100)]
+    records = [Row(id=number, name="x", at=None, day=None) for number in range(100)]
     check_sink(
         IcebergSink(loader),
-        given,
-        lambda: [Row(**one) for one in loader.load().scan().to_arrow().to_pylist()],
+        records,
+        lambda: [Row(**row) for row in loader.load().scan().to_arrow().to_pylist()],
         1,
         guarantee=DeliveryGuarantee.EXACTLY_ONCE,
         input_type=TYPE,
@@ -112,9 +112,9 @@ def test_streaming_read_emits_new_commits(catalog: CatalogLoader) -> None:
     hint = "/*+ OPTIONS('streaming' = 'true', 'monitor-interval' = '50 ms') */"
     assert not committer.commit([data_file(loader, "sink", 1)])
     result = session(catalog).execute_sql(f"SELECT id FROM lake.{loader.database}.t {hint}")
-    with result.collect() as found:
+    with result.collect() as results:
         for number in (1, 2, 3):
-            assert next(found)[0] == number
+            assert next(results)[0] == number
             assert not committer.commit([data_file(loader, "sink", number + 1)])
 
 
@@ -145,9 +145,14 @@ def test_repeated_commit_is_idempotent_after_snapshots_expire(catalog: CatalogLo
     # A new committer expires snapshots on its first commit. Three snapshots expire here.
     assert not IcebergCommitter(loader).commit(files[-1:])
     left = table.refresh().snapshots()
-    assert [one.snapshot_id for one in left] == [tagged, table.metadata.current_snapshot_id]
+    assert [snapshot.snapshot_id for snapshot in left] == [
+        tagged,
+        table.metadata.current_snapshot_id,
+    ]
     lists = Path(table.location().removeprefix("file://")).glob("metadata/snap-*")
-    assert {f"file://{one}" for one in lists} == {one.manifest_list for one in left}
+    assert {f"file://{manifest_list}" for manifest_list in lists} == {
+        snapshot.manifest_list for snapshot in left
+    }
     assert not IcebergCommitter(loader).commit(files)
     assert ids(loader) == [1, 2, 3, 4, 5]
 

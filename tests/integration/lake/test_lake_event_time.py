@@ -115,12 +115,12 @@ def test_windows_over_a_streaming_read_are_complete_when_slot_processes_are_kill
     def are_all_windows_there() -> bool:
         closed_ms = max([ms for _, ms in rows]) - DELAY_MS
         ends = [(part, ms - ms % WINDOW_MS + WINDOW_MS) for part, ms in rows]
-        expected = Counter([one for one in ends if one[1] <= closed_ms + 1])
-        lines = [line for one in out.glob("part-*") for line in one.read_text().splitlines()]
-        found = [line.split(",") for line in lines]
-        for part, ms, count in found:
+        expected = Counter([end for end in ends if end[1] <= closed_ms + 1])
+        lines = [line for path in out.glob("part-*") for line in path.read_text().splitlines()]
+        windows = [line.split(",") for line in lines]
+        for part, ms, count in windows:
             assert int(count) == ends.count((part, int(ms) - int(ms) % WINDOW_MS + WINDOW_MS))
-        return len(found) == len(expected)
+        return len(windows) == len(expected)
 
     table.append(rows)
     for _ in range(2):
@@ -176,7 +176,7 @@ def test_sql_source_derives_watermarks_from_the_earliest_event_time_in_each_file
             return [(ms, (at - datetime.datetime(1970, 1, 1)).total_seconds()) for ms, at in rows]
 
     begins = (10_000, 20_000, 30_000)
-    expected = [(ms + later, (ms - 1) / 1000) for ms in begins for later in (0, 15_000)]
+    expected = [(ms + delay_ms, (ms - 1) / 1000) for ms in begins for delay_ms in (0, 15_000)]
     assert read("ts") == read("TO_TIMESTAMP_LTZ(ms, 3)", ", 'watermark-column' = 'ms'") == expected
     by_zone = "TO_TIMESTAMP(FROM_UNIXTIME(ms / 1000))"
     with pytest.raises(FlowyarnError, match="does not generate source watermarks"):
@@ -264,5 +264,5 @@ def test_source_finds_the_earliest_event_time_of_each_newly_committed_file(table
     table.append([("a", 5), ("a", -1_500), ("b", 7)])
     table.append([("a", 1_797_955_200_123)])
     commits = history.since(seen).commits
-    earliest = [sorted([one.earliest_ms for one in files]) for files in commits]
+    earliest = [sorted([file.earliest_ms for file in files]) for files in commits]
     assert earliest == [[-1_500, 7], [1_797_955_200_123]]

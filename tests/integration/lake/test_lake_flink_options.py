@@ -43,18 +43,18 @@ def session(orders: TableLoader, **more: str) -> TableEnvironment:
     Underscores in the option names of `more` are replaced with hyphens.
     """
     options = {"type": "iceberg", **orders.catalog.options}
-    options |= {key.replace("_", "-"): one for key, one in more.items()}
+    options |= {key.replace("_", "-"): value for key, value in more.items()}
     if "catalog-impl" in options:
         del options["catalog-type"]
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     tables.get_config().set("parallelism.default", "1")
-    given = ", ".join([f"'{key}' = '{one}'" for key, one in options.items()])
-    tables.execute_sql(f"CREATE CATALOG lake WITH ({given})")
+    properties = ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
+    tables.execute_sql(f"CREATE CATALOG lake WITH ({properties})")
     tables.execute_sql("USE lake.sales")
     return tables
 
 
-def found(
+def read_ids(
     tables: TableEnvironment, table: str, hint: str = "", count: int | None = None
 ) -> list[int]:
     options = f"/*+ OPTIONS({hint}) */" if hint else ""
@@ -67,7 +67,7 @@ def append(orders: TableLoader, *numbers: int, **more: Any) -> int:
     table = orders.load()
     table.append(
         pa.Table.from_pylist(
-            [{"id": one, "at": datetime.datetime(2024, 1, 1)} for one in numbers], SCHEMA
+            [{"id": number, "at": datetime.datetime(2024, 1, 1)} for number in numbers], SCHEMA
         ),
         **more,
     )
@@ -82,7 +82,7 @@ def test_catalog_accepts_options_from_iceberg_documentation(
     usual = {"clients": "5", "property_version": "1", "cache_enabled": "false"}
     jdbc = "org.apache.iceberg.jdbc.JdbcCatalog"
     tables = session(orders, **usual, catalog_impl=jdbc, hadoop_conf_dir=str(tmp_path))
-    assert found(tables, "orders") == [1]
+    assert read_ids(tables, "orders") == [1]
     (tmp_path / "core-site.xml").write_bytes(site_files.content({"fs.defaultFS": "hdfs://ours"}))
     for options, message in (
         ({"hadoop_conf_dir": str(tmp_path)}, "HDFS at hdfs://ours, but HADOOP_CONF_DIR"),
@@ -93,7 +93,7 @@ def test_catalog_accepts_options_from_iceberg_documentation(
         with pytest.raises(FlowyarnError, match=message):
             session(orders, **options)
     monkeypatch.setenv("HADOOP_CONF_DIR", str(tmp_path))
-    assert found(session(orders, hadoop_conf_dir=str(tmp_path)), "orders") == [1]
+    assert read_ids(session(orders, hadoop_conf_dir=str(tmp_path)), "orders") == [1]
 
 
 def test_unknown_options_are_rejected_but_table_properties_are_accepted(
@@ -102,7 +102,7 @@ def test_unknown_options_are_rejected_but_table_properties_are_accepted(
     append(orders, 1)
     tables = session(orders)
     with pytest.raises(FlowyarnError, match="has no option 'snapshot_id'") as caught:
-        found(tables, "orders", "'snapshot_id' = '1'")
+        read_ids(tables, "orders", "'snapshot_id' = '1'")
     assert "snapshot-id" in str(caught.value.hint)
     with pytest.raises(FlowyarnError, match="has no option 'upsert'"):
         tables.execute_sql("INSERT INTO orders /*+ OPTIONS('upsert' = 'true') */ (id) VALUES (1)")
@@ -113,7 +113,7 @@ def test_unknown_options_are_rejected_but_table_properties_are_accepted(
         "CREATE TEMPORARY TABLE timed (WATERMARK FOR at AS at) "
         "WITH ('streaming' = 'true') LIKE orders"
     )
-    assert found(tables, "timed", count=1) == [1]
+    assert read_ids(tables, "timed", count=1) == [1]
 
 
 def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None:
@@ -127,8 +127,10 @@ def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None
         tables.execute_sql(insert).wait()
         append(orders, number * 10)
     assert ids(orders) == [1, 20, 30]
-    assert found(tables, "orders", audit) == [1, 2, 3]
-    assert found(tables, "orders", f"{audit}, 'streaming' = 'true', 'start-tag' = 'first'", 3) == [
+    assert read_ids(tables, "orders", audit) == [1, 2, 3]
+    assert read_ids(
+        tables, "orders", f"{audit}, 'streaming' = 'true', 'start-tag' = 'first'", 3
+    ) == [
         1,
         2,
         3,
@@ -143,7 +145,7 @@ def test_tag_and_starting_strategy_options_limit_which_snapshots_are_read(
     for number in range(1, 5):
         snapshot_id = append(orders, number)
         orders.load().manage_snapshots().create_tag(snapshot_id, f"t{number}").commit()
-    assert found(session(orders), "orders", "'start-tag' = 't1', 'end-tag' = 't3'") == [2, 3]
+    assert read_ids(session(orders), "orders", "'start-tag' = 't1', 'end-tag' = 't3'") == [2, 3]
     strategy = StreamingStartingStrategy.INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE
     history = Snapshots(orders, ["id"], ScanOptions(interval_ms=1, strategy=strategy), None)
     assert history.since(None) == (snapshot_id, [])
@@ -167,8 +169,8 @@ def test_file_is_read_in_multiple_splits(tmp_path: Path) -> None:
     enumerator.start()
     for _ in range(3):
         enumerator.handle_split_request(0)
-    assert [one.begins_commit for one in parts] == [True, False, False]
-    assert all(3_000 < one.end - one.start < 5_000 for one in parts)
+    assert [part.begins_commit for part in parts] == [True, False, False]
+    assert all(3_000 < part.end - part.start < 5_000 for part in parts)
 
 
 @pytest.mark.extended(after=1)
@@ -202,9 +204,9 @@ def test_sink_builder_accepts_same_options_as_sql_hints(orders: TableLoader) -> 
     def write(numbers: list[int], **options: str) -> None:
         env = StreamExecutionEnvironment.create_local_environment(1)
         env.set_runtime_mode(RuntimeExecutionMode.BATCH)
-        rows = [Row(id=one, name="x", at=None, day=None) for one in numbers]
+        rows = [Row(id=number, name="x", at=None, day=None) for number in numbers]
         sink = IcebergSink.for_row_data(env.from_collection(rows, TYPE)).table_loader(orders)
-        sink.set_all({key.replace("_", "-"): one for key, one in options.items()}).append()
+        sink.set_all({key.replace("_", "-"): value for key, value in options.items()}).append()
         env.execute()
 
     write([1, 2])
@@ -226,7 +228,7 @@ def test_delta_accepts_options_from_flink_connector_documentation(tmp_path: Path
     run("CREATE CATALOG delta WITH ('type' = 'delta-catalog', 'catalog-type' = 'in-memory')")
     run("USE CATALOG delta")
     run(f"CREATE TABLE t (id BIGINT) WITH ('connector' = 'delta', 'table-path' = '{tmp_path}')")
-    assert found(tables, "t", "'mode' = 'streaming', 'startingVersion' = 'latest'", 1) == [2]
+    assert read_ids(tables, "t", "'mode' = 'streaming', 'startingVersion' = 'latest'", 1) == [2]
 
 
 def test_commit_is_retried_after_concurrent_commit_to_another_branch(
@@ -244,7 +246,7 @@ def test_commit_is_retried_after_concurrent_commit_to_another_branch(
     monkeypatch.setattr(DatabaseTables, "commit_table", overtaken)
     assert committer.commit(files) == files
     assert not committer.commit(files)
-    assert found(session(orders), "orders", "'branch' = 'audit'") == [1, 10, 20]
+    assert read_ids(session(orders), "orders", "'branch' = 'audit'") == [1, 10, 20]
     assert ids(orders) == [10, 20]
 
 
@@ -263,6 +265,6 @@ def test_invalid_iceberg_sink_setups_and_table_names_raise_descriptive_errors(
         tables.execute_sql("SELECT * FROM lake.sales.order_s")
     assert "orders" in str(caught.value.hint)
     env = StreamExecutionEnvironment.create_local_environment(1)
-    untyped = env.from_collection([1]).map(lambda one: Row(id=one))
+    untyped = env.from_collection([1]).map(lambda number: Row(id=number))
     with pytest.raises(FlowyarnError, match="requires Rows with named fields"):
         IcebergSink.for_row_data(untyped).table_loader(orders).append()

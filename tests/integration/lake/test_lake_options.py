@@ -33,9 +33,9 @@ pytestmark = [
 
 @pytest.fixture
 def tables() -> TableEnvironment:
-    made = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
-    made.get_config().set("parallelism.default", "1")
-    return made
+    tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+    tables.get_config().set("parallelism.default", "1")
+    return tables
 
 
 def rows_of(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
@@ -117,8 +117,8 @@ def test_delta_upsert_keeps_latest_row_per_key(seed: int, tmp_path: Path) -> Non
 
     def read() -> list[Row]:
         query = QueryBuilder().register("given", DeltaTable(tmp_path))
-        found = query.execute('SELECT "the Key", part, n FROM given')
-        return [Row(**row) for row in pa.table(found).to_pylist()]
+        result = query.execute('SELECT "the Key", part, n FROM given')
+        return [Row(**row) for row in pa.table(result).to_pylist()]
 
     check_sink(
         DeltaSink(str(tmp_path), FIELDS, ["part"] if seed % 2 else [], keys=["the Key"]),
@@ -213,9 +213,10 @@ def test_insert_overwrite_replaces_only_partitions_that_it_writes_to_or_names(
     expected: list[tuple[Any, ...]] = []
     for step, verb in enumerate(["OVERWRITE", "INTO", "OVERWRITE", "INTO", "OVERWRITE"]):
         keys = [None, "a", "b c/%=d"]
-        rows = [(step * 10 + one, rng.choice(keys), rng.randint(1, 2)) for one in range(4)]
+        rows = [(step * 10 + offset, rng.choice(keys), rng.randint(1, 2)) for offset in range(4)]
         texts = [
-            f"({one}, {f'{k!r}' if k else 'NULL'}, DATE '2024-01-0{day}')" for one, k, day in rows
+            f"({number}, {f'{k!r}' if k else 'NULL'}, DATE '2024-01-0{day}')"
+            for number, k, day in rows
         ]
         tables.execute_sql(f"INSERT {verb} t VALUES {', '.join(texts)}").wait()
         if verb == "OVERWRITE":
@@ -225,7 +226,7 @@ def test_insert_overwrite_replaces_only_partitions_that_it_writes_to_or_names(
         assert found_by_the_library(kind, tmp_path) == sorted(expected)
     # The query reads the table that it overwrites.
     tables.execute_sql("INSERT OVERWRITE t SELECT id + 100, k, `day` FROM t").wait()
-    expected = [(one + 100, k, day) for one, k, day in expected]
+    expected = [(number + 100, k, day) for number, k, day in expected]
     assert found_by_the_library(kind, tmp_path) == sorted(expected)
     if is_divided:
         _, k, day = next(row for row in expected if row[1])

@@ -176,7 +176,7 @@ def kill_slots(cluster: StandaloneCluster) -> None:
     killed = 0
     for manager in cluster.task_managers():
         family = psutil.Process(manager.pid).children(recursive=True)
-        for slot in [one for one in family if one.ppid() != manager.pid][:1]:
+        for slot in [process for process in family if process.ppid() != manager.pid][:1]:
             os.kill(slot.pid, signal.SIGKILL)
             killed += 1
     assert killed
@@ -284,8 +284,8 @@ def test_spark_can_read_and_compact_a_table_written_in_upsert_mode(
     )
     run(f"INSERT INTO {ours} VALUES ('a', 1, 7), ('a', 2, 8), ('b', 1, 9), ('b', 2, 6)").wait()
     # The row for ('b', 2) is inserted and then retracted, which deletes the existing row.
-    given = "(VALUES ('a', 1), ('b', 2), ('c', 1), ('b', 2)) AS v (k, id)"
-    counts = f"SELECT k, id, COUNT(*) FROM {given} GROUP BY k, id HAVING COUNT(*) < 2"
+    values = "(VALUES ('a', 1), ('b', 2), ('c', 1), ('b', 2)) AS v (k, id)"
+    counts = f"SELECT k, id, COUNT(*) FROM {values} GROUP BY k, id HAVING COUNT(*) < 2"
     run(f"INSERT INTO {ours} {counts}").wait()
     expected = [("a", 1, 1), ("a", 2, 8), ("b", 1, 9), ("c", 1, 1)]
     assert sorted(spark.sql(f"SELECT * FROM {sparks}")) == expected
@@ -316,7 +316,9 @@ def test_iceberg_table_with_position_deletes_written_by_spark_is_read_correctly(
     spark: Spark, tables: TableEnvironment, database: str
 ) -> None:
     name = f"lake.{database}.t"
-    modes = ", ".join([f"'write.{one}.mode' = 'merge-on-read'" for one in ("delete", "update")])
+    modes = ", ".join(
+        [f"'write.{operation}.mode' = 'merge-on-read'" for operation in ("delete", "update")]
+    )
     spark.sql(
         f"CREATE TABLE {name} USING iceberg PARTITIONED BY (k, days(ts), bucket(2, id)) "
         f"TBLPROPERTIES ({modes}) AS {SPARKS_ROWS}"
@@ -329,8 +331,8 @@ def test_iceberg_table_with_position_deletes_written_by_spark_is_read_correctly(
     expected = [sparks_row(number) for number in range(100) if number % 7]
     expected[0] = (*expected[0][:-1], ["new"])
     assert rows(tables, all_columns(name)) == expected
-    some = rows(tables, f"{all_columns(name)} WHERE k = '{KEYS[1]}' AND id > 50")
-    assert some == [one for one in expected if one[1] == KEYS[1] and one[0] > 50]
+    filtered = rows(tables, f"{all_columns(name)} WHERE k = '{KEYS[1]}' AND id > 50")
+    assert filtered == [row for row in expected if row[1] == KEYS[1] and row[0] > 50]
     # Spark prunes partitions, so it finds a row only if flowyarn chose the same partition.
     tables.execute_sql(
         f"INSERT INTO {name} SELECT id + 100, k, d, price, ts, tags FROM {name}"
@@ -361,8 +363,8 @@ def test_partitioned_delta_table_written_by_spark_is_read_correctly(
     delta_table(tables, directory / "t")
     expected = [sparks_row(number) for number in range(100) if number % 7]
     assert rows(tables, all_columns("t")) == expected
-    some = rows(tables, f"{all_columns('t')} WHERE k = '{KEYS[1]}' AND id > 50")
-    assert some == [one for one in expected if one[1] == KEYS[1] and one[0] > 50]
+    filtered = rows(tables, f"{all_columns('t')} WHERE k = '{KEYS[1]}' AND id > 50")
+    assert filtered == [row for row in expected if row[1] == KEYS[1] and row[0] > 50]
     # Spark skips files based on the statistics that flowyarn wrote.
     tables.execute_sql("INSERT INTO t SELECT id + 100, k, d, price, ts, tags FROM t").wait()
     for number, key, day, price, _, _ in expected[::20]:

@@ -61,11 +61,11 @@ class Readings(SourceFunction):
         self.plant, self.count, self.runs = plant, count, True
 
     def run(self, ctx: Any) -> None:
-        given = 0
+        emitted = 0
         while self.runs:
-            if given < self.count:
+            if emitted < self.count:
                 ctx.collect((self.plant, int(time.time() * 1000)))
-                given += 1
+                emitted += 1
             time.sleep(0.01)
 
     def cancel(self) -> None:
@@ -111,7 +111,9 @@ class Job:
         info`.
         """
         [summary] = self._get("/jobs/overview")["jobs"]
-        overview = [f"{one['sentence']} {one['advice']}" for one in summary["diagnosis"]]
+        overview = [
+            f"{finding['sentence']} {finding['advice']}" for finding in summary["diagnosis"]
+        ]
         return " ".join(overview), self._flow("list"), self._flow("info", self.id)
 
     def _get(self, path: str) -> dict[str, Any]:
@@ -214,7 +216,7 @@ def test_diagnosis_reports_windows_waiting_for_idle_source(start: Any, count: in
     env = environment()
     north = env.add_source(Readings("north"), "north")
     south = env.add_source(Readings("south", count), "south")
-    both = [one.assign_timestamps_and_watermarks(IN_TIME) for one in (north, south)]
+    both = [stream.assign_timestamps_and_watermarks(IN_TIME) for stream in (north, south)]
     discard(latest(both[0].union(both[1])))
     sentence = ".*waiting for Source: south.*, which emits no records$"
     assert finding_everywhere(start(env), sentence)["rule"] == "event-time"
@@ -264,9 +266,9 @@ def test_diagnosis_reports_query_dropping_late_rows(
     sizes = ", ".join(["INTERVAL '1' SECOND", "INTERVAL '2' SECOND"][: 1 + (window == "HOP")])
     counts = tables.sql_query(f"SELECT COUNT(*) FROM readings GROUP BY plant, {window}(t, {sizes})")
     discard(tables.to_data_stream(counts))
-    found = finding_everywhere(start(env))
-    assert found["rule"] == "late-records"
-    assert " is dropping late records: " in found["sentence"]
+    finding = finding_everywhere(start(env))
+    assert finding["rule"] == "late-records"
+    assert " is dropping late records: " in finding["sentence"]
 
 
 def test_slot_with_memory_limit_reports_memory_usage(start_cluster: Any) -> None:
@@ -308,8 +310,8 @@ def test_diagnosis_reports_unbounded_state_growth(
     env.enable_checkpointing(100)
     readings = env.add_source(Readings("north"), "north")
     discard(readings.key_by(lambda reading: reading[1]).process(Remember()))
-    found = finding_everywhere(start(env))
-    assert found["rule"] == "state-grows"
+    finding = finding_everywhere(start(env))
+    assert finding["rule"] == "state-grows"
 
 
 def test_diagnosis_reports_lagging_kafka_source(
@@ -335,10 +337,10 @@ def test_diagnosis_reports_lagging_kafka_source(
         return bool(job()["diagnosis"])
 
     await_condition(has_finding)
-    found = finding_everywhere(job)
-    assert found["rule"] == "falls-behind"
+    finding = finding_everywhere(job)
+    assert finding["rule"] == "falls-behind"
     assert re.match(
-        r"Source: clicks.* falling behind for .* records are pending", found["sentence"]
+        r"Source: clicks.* falling behind for .* records are pending", finding["sentence"]
     )
 
 
@@ -351,10 +353,10 @@ def test_diagnosis_reports_a_job_that_keeps_failing_on_the_same_record(start: An
         .set_string("restart-strategy.fixed-delay.delay", "200 ms")
     )
     env.from_collection(["7", "x"]).map(lambda text: int(text)).print()
-    found = finding_everywhere(start(env))
-    assert found["rule"] == "same-error"
-    assert "for the same error: ValueError (test_diagnosis.py, line " in found["sentence"]
-    assert found["sentence"].endswith(", with the same record each time")
+    finding = finding_everywhere(start(env))
+    assert finding["rule"] == "same-error"
+    assert "for the same error: ValueError (test_diagnosis.py, line " in finding["sentence"]
+    assert finding["sentence"].endswith(", with the same record each time")
 
 
 def test_diagnosis_reports_no_problems_for_a_healthy_job(start: Any) -> None:

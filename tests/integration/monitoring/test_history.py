@@ -76,7 +76,7 @@ def test_history_server_shows_archived_jobs_in_web_ui(
     _, done, failed = archived
     capsys.readouterr()
     assert flow(["list", "-a", "--json", "-m", f"localhost:{history_server}"]) == 0
-    listed = {one["id"]: one["state"] for one in json.loads(capsys.readouterr().out)}
+    listed = {job["id"]: job["state"] for job in json.loads(capsys.readouterr().out)}
     assert listed == {done: "FINISHED", failed: "FAILED"}
     with chromium() as browser:
         page = json.loads(web_ui_access_file(history_server).read_text())["page"]
@@ -90,7 +90,7 @@ def test_history_server_shows_archived_jobs_in_web_ui(
         browser.see("Periodic checkpointing is disabled")
         browser.click(".tabs a", "Configuration")
         browser.find("dt", "Restart strategy")
-        assert [one.text for one in browser.all("#nav a")] == ["Overview"]
+        assert [link.text for link in browser.all("#nav a")] == ["Overview"]
         assert browser.complaints() == []
 
 
@@ -105,8 +105,8 @@ def test_flow_list_finds_archived_jobs_without_cluster(
     capsys.readouterr()
     where = ["-m", f"localhost:{free_port()}", "-D", f"jobmanager.archive.fs.dir={directory}"]
     assert flow(["list", "-a", *where]) == 0
-    told = capsys.readouterr().out
-    assert f"{done} : done (FINISHED)" in told and f"{failed} : prices (FAILED)" in told
+    output = capsys.readouterr().out
+    assert f"{done} : done (FINISHED)" in output and f"{failed} : prices (FAILED)" in output
     assert flow(["list", *where]) == 1, "only -a searches the archive directory"
 
 
@@ -133,7 +133,7 @@ class Pods:
         await job_manager.wait_ended(job.job_id)
 
     async def end(self) -> None:
-        self.archives = [one.name for one in self.directory.iterdir()]
+        self.archives = [path.name for path in self.directory.iterdir()]
 
 
 class NoWorkers:

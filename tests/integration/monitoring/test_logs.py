@@ -66,12 +66,12 @@ def cluster(start_cluster: Callable[..., Any], tmp_path: Path) -> Cluster:
 
 def logged(lines: list[str]) -> list[int]:
     """Return the logged numbers, asserting that none of their lines is truncated."""
-    found = []
+    numbers = []
     for line in lines:
         if match := MARK.search(line):
             assert len(match[3]) == int(match[2]) % 300
-            found.append(int(match[2]))
-    return found
+            numbers.append(int(match[2]))
+    return numbers
 
 
 def test_task_logs_appear_in_the_task_manager_log_and_in_the_flow_logs_command(
@@ -88,15 +88,15 @@ def test_task_logs_appear_in_the_task_manager_log_and_in_the_flow_logs_command(
     assert sorted(logged(written)) == list(range(1, COUNT + 1))
     assert {match[1] for line in written if (match := MARK.search(line))} == {"1", "2"}
 
-    said = [json.loads(line) for line in cluster.logs("--json").splitlines()]
-    assert [one["line"] for one in said if one["role"] == "taskmanager"] == written
+    entries = [json.loads(line) for line in cluster.logs("--json").splitlines()]
+    assert [entry["line"] for entry in entries if entry["role"] == "taskmanager"] == written
     data = file.read_bytes()
-    for one in said[-5:]:
-        if one["role"] == "taskmanager":
-            assert data[one["offset"] :].startswith(one["line"].encode())
+    for entry in entries[-5:]:
+        if entry["role"] == "taskmanager":
+            assert data[entry["offset"] :].startswith(entry["line"].encode())
 
     (job_id,) = set(re.findall(r"job=([0-9a-f]{32})", "".join(written)))
-    (name,) = {one["container"] for one in said if one["role"] == "taskmanager"}
+    (name,) = {entry["container"] for entry in entries if entry["role"] == "taskmanager"}
     of_job = cluster.logs(job_id, "--taskmanager", name).splitlines()
     assert logged(of_job) == logged(written) and len(of_job) < len(written)
     assert cluster.logs("ab" * 16) == ""
@@ -150,19 +150,19 @@ def test_flow_logs_command_in_follow_mode_prints_new_lines_until_the_cluster_sto
     ) as follower:
         assert follower.stdout is not None and follower.stderr is not None
         out = follower.stdout
-        shown = threading.Event()
+        appeared = threading.Event()
 
         def read() -> None:
             for line in out:
                 lines.append(line.rstrip("\n"))
                 if "terminated: slot process" in line:
-                    shown.set()
+                    appeared.set()
 
         reader = threading.Thread(target=read)
         reader.start()
         try:
             cluster.run()
-            assert shown.wait(DEADLINE_S)
+            assert appeared.wait(DEADLINE_S)
             for process in (cluster.started.task_manager, cluster.started.job_manager):
                 process.terminate()
                 process.wait(DEADLINE_S)

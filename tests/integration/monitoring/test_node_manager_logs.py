@@ -62,11 +62,11 @@ class Node:
                 "fileSize": str(len(self.data)),
                 "lastModifiedTime": "Mon Nov 23 23:30:42 +0100 2026",
             }
-            said = {"containerLogInfo": [info], "logAggregationType": "LOCAL"}
-            return json.dumps({"containerLogsInfo": said}).encode()
+            listing = {"containerLogInfo": [info], "logAggregationType": "LOCAL"}
+            return json.dumps({"containerLogsInfo": listing}).encode()
         assert path == f"{LOGS}/a.log"
-        wanted = int(query["size"][0]) if "size" in query else len(self.data)
-        part = self.data[wanted:] if wanted < 0 else self.data[:wanted]
+        size = int(query["size"][0]) if "size" in query else len(self.data)
+        part = self.data[size:] if size < 0 else self.data[:size]
         if not part:
             return b""
         if self.break_off:
@@ -78,10 +78,10 @@ class Node:
 
 @pytest.fixture
 def node() -> Iterator[Node]:
-    made = Node()
-    yield made
-    made.server.shutdown()
-    made.server.server_close()
+    node = Node()
+    yield node
+    node.server.shutdown()
+    node.server.server_close()
 
 
 def read(node: Node, offset: int) -> bytes:
@@ -129,7 +129,7 @@ def test_request_includes_user_name(node: Node) -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "text", "kind", "said"),
+    ("status", "text", "kind", "message"),
     [
         (
             404,
@@ -143,21 +143,21 @@ def test_request_includes_user_name(node: Node) -> None:
     ],
 )
 def test_http_errors_map_to_exceptions(
-    node: Node, status: int, text: str, kind: type[Exception] | None, said: str
+    node: Node, status: int, text: str, kind: type[Exception] | None, message: str
 ) -> None:
     node.status, node.text = status, text
-    with pytest.raises(kind or ContainerUnknownError, match=said):
+    with pytest.raises(kind or ContainerUnknownError, match=message):
         node.manager.files(CONTAINER)
 
 
 def test_truncated_response_yields_partial_data_then_raises(node: Node) -> None:
     node.data = b"line\n" * 100_000
     node.break_off = True
-    got = []
+    chunks = []
     with pytest.raises(ClusterUnreachableError, match="is not responding"):
         for data in node.manager.read(CONTAINER, "a.log", 0, len(node.data)):
-            got.append(data)
-    assert node.data.startswith(b"".join(got))
+            chunks.append(data)
+    assert node.data.startswith(b"".join(chunks))
 
 
 def test_connecting_to_a_closed_port_raises_cluster_unreachable_error() -> None:

@@ -77,12 +77,20 @@ MANAGER = {
         int,
     ),
 }
-MEMORY = [f"{pool}{what}" for pool in ("heap", "nonHeap") for what in ("Used", "Committed", "Max")]
-MEMORY += [f"{pool}{what}" for pool in ("direct", "mapped") for what in ("Count", "Used", "Max")]
+MEMORY = [
+    f"{pool}{measure}" for pool in ("heap", "nonHeap") for measure in ("Used", "Committed", "Max")
+]
+MEMORY += [
+    f"{pool}{measure}" for pool in ("direct", "mapped") for measure in ("Count", "Used", "Max")
+]
 MEMORY += ["memorySegmentsAvailable", "memorySegmentsTotal"]
-MEMORY += [f"nettyShuffle{of}{what}" for of in ("MemorySegments", "Memory") for what in ("Used",)]
-MEMORY += [f"nettyShuffle{of}Available" for of in ("MemorySegments", "Memory")]
-MEMORY += [f"nettyShuffle{of}Total" for of in ("MemorySegments", "Memory")]
+MEMORY += [
+    f"nettyShuffle{resource}{measure}"
+    for resource in ("MemorySegments", "Memory")
+    for measure in ("Used",)
+]
+MEMORY += [f"nettyShuffle{resource}Available" for resource in ("MemorySegments", "Memory")]
+MEMORY += [f"nettyShuffle{resource}Total" for resource in ("MemorySegments", "Memory")]
 QUANTILES = ("p50", "p90", "p95", "p99", "p999")
 NO_CHECKPOINTS = {"min": int, "max": int, "avg": int, **dict.fromkeys(QUANTILES, (str, float))}
 SUMMARIES = ("checkpointed_size", "state_size", "end_to_end_duration", "alignment_buffered")
@@ -287,8 +295,8 @@ OF_STATE: dict[str, dict[str, Any]] = {
 def differences(value: Any, shape: Any, at: str = "") -> list[str]:
     """Return a description of each mismatch between `value` and `shape`."""
     if isinstance(shape, tuple):
-        found = [differences(value, one, at) for one in shape]
-        return min(found, key=len)
+        candidates = [differences(value, alternative, at) for alternative in shape]
+        return min(candidates, key=len)
     if isinstance(shape, dict) and isinstance(value, dict):
         wrong = [f"{at}.{key}: missing" for key in shape.keys() - value.keys()]
         wrong += [f"{at}.{key}: not Flink's" for key in value.keys() - shape.keys()]
@@ -299,7 +307,7 @@ def differences(value: Any, shape: Any, at: str = "") -> list[str]:
     if isinstance(shape, list) and isinstance(value, list):
         if value and not shape:
             return [f"{at}: not empty"]
-        return [d for one in value for d in differences(one, shape[0], f"{at}[]")]
+        return [d for item in value for d in differences(item, shape[0], f"{at}[]")]
     if isinstance(shape, type) and type(value) is shape:
         return []
     return [f"{at}: {value!r:.60} does not match {shape}"]
@@ -368,17 +376,17 @@ def test_job_responses_match_flink_schema(job: dict[str, Any], get: Get) -> None
     for path, shape in {**JOB, **OF_STATE[job["state"]]}.items():
         for vertex in job["vertices"] if "{vertex}" in path else [{"id": ""}]:
             full = path.format(job=job["jid"], vertex=vertex["id"])
-            if found := differences(get(full), shape):
-                wrong[full] = found
+            if mismatches := differences(get(full), shape):
+                wrong[full] = mismatches
     assert wrong == {}
 
 
 def test_cluster_responses_match_flink_schema(job: dict[str, Any], get: Get) -> None:
     manager = get("/taskmanagers")["taskmanagers"][0]["id"]
     answers = {path: get(path.format(manager=manager)) for path in CLUSTER}
-    found = {path: differences(answers[path], shape) for path, shape in CLUSTER.items()}
-    assert {path: wrong for path, wrong in found.items() if wrong} == {}
-    assert [one["jid"] for one in answers["/jobs/overview"]["jobs"]].count(job["jid"]) == 1
+    by_path = {path: differences(answers[path], shape) for path, shape in CLUSTER.items()}
+    assert {path: wrong for path, wrong in by_path.items() if wrong} == {}
+    assert [job["jid"] for job in answers["/jobs/overview"]["jobs"]].count(job["jid"]) == 1
 
 
 SIZES = dict.fromkeys(("checkpointed_size", "state_size", "end_to_end_duration"), int)
@@ -418,13 +426,13 @@ def test_checkpoint_responses_match_flink_schema(cluster: Any, get: Get) -> None
     client = env.execute_async("checkpoints")
     path = f"/jobs/{client.get_job_id()}"
     await_condition(lambda: get(f"{path}/checkpoints")["latest"]["completed"])
-    vertices = [one["id"] for one in get(path)["vertices"]]
+    vertices = [vertex["id"] for vertex in get(path)["vertices"]]
     last = get(f"{path}/checkpoints")["latest"]["completed"]
     details = f"{path}/checkpoints/details/{last['id']}"
     by_vertex = {**CHECKPOINT, "tasks": dict.fromkeys(vertices, ANSWERED)}
     wrong = differences(last, CHECKPOINT) + differences(get(details), by_vertex)
     wrong += [
-        d for one in vertices for d in differences(get(f"{details}/subtasks/{one}"), SUBTASKS)
+        d for vertex in vertices for d in differences(get(f"{details}/subtasks/{vertex}"), SUBTASKS)
     ]
     metrics = "lastCheckpointSize,numberOfCompletedCheckpoints"
     size, count = get(f"{path}/metrics?get={metrics}")
@@ -445,9 +453,9 @@ def test_chained_operators_have_separate_record_counts(cluster: Any, get: Get) -
     (vertex,) = get(path)["vertices"]
     operators = ("large_ones__only", "more", "Sink__out")
     names = [f"0.{name}.numRecords{way}" for name in operators for way in ("In", "Out")]
-    found = get(f"{path}/vertices/{vertex['id']}/metrics?get={','.join(names)}")
-    assert [one["id"] for one in found] == names
-    assert [int(one["value"]) for one in found] == [3, 2, 2, 5, 5, 0]
+    metrics = get(f"{path}/vertices/{vertex['id']}/metrics?get={','.join(names)}")
+    assert [metric["id"] for metric in metrics] == names
+    assert [int(metric["value"]) for metric in metrics] == [3, 2, 2, 5, 5, 0]
 
 
 def test_log_endpoints_serve_process_logs(cluster: Any, get: Get) -> None:

@@ -142,12 +142,12 @@ def test_stalled_connections_do_not_block_other_clients(
     port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
-    held = [connect(port, b"GET") for _ in range(50)]
+    connections = [connect(port, b"GET") for _ in range(50)]
     try:
         assert ask(port).endswith(b"hello")
     finally:
-        for one in held:
-            one.close()
+        for connection in connections:
+            connection.close()
 
 
 def test_server_disconnects_client_that_does_not_read_response(port: int) -> None:
@@ -160,18 +160,18 @@ def test_server_disconnects_client_that_does_not_read_response(port: int) -> Non
 def test_pipelining_clients_that_never_read_do_not_block_other_clients(port: int) -> None:
     """Each response is small, but is queued until the previous responses are read."""
     many = b"GET /page HTTP/1.1\r\nHost: x\r\n\r\n" * 400
-    held = []
+    connections = []
     for _ in range(8):
         connection = socket.socket()
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.connect(("127.0.0.1", port))
         connection.sendall(many)
-        held.append(connection)
+        connections.append(connection)
     assert ask(port).endswith(b"hello")
     try:
-        await_condition(lambda: not any(map(_is_open, held)))
+        await_condition(lambda: not any(map(_is_open, connections)))
     finally:
-        for connection in held:
+        for connection in connections:
             connection.close()
 
 
@@ -213,10 +213,10 @@ def test_stalled_tls_handshakes_do_not_block_other_clients(monkeypatch: pytest.M
     with running(monkeypatch, issue_certificates(secret).server_context()) as port:
         monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
         silent = [connect(port) for _ in range(20)]
-        assert [rest_of(one) for one in silent[:16]] == [b""] * 16
-        own = issue_certificates(secret).client_context()
-        with own.wrap_socket(connect(port), server_hostname="flowyarn") as one:
-            one.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-            assert b"hello" in rest_of(one)
-        for one in silent:
-            one.close()
+        assert [rest_of(connection) for connection in silent[:16]] == [b""] * 16
+        context = issue_certificates(secret).client_context()
+        with context.wrap_socket(connect(port), server_hostname="flowyarn") as connection:
+            connection.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+            assert b"hello" in rest_of(connection)
+        for connection in silent:
+            connection.close()

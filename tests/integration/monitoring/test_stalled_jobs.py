@@ -62,7 +62,7 @@ class HangsInOpen(MapFunction):
 
 def receive(number: int) -> None:
     if number == 3:
-        ours, _theirs = socket.socketpair()
+        ours, _peer = socket.socketpair()
         ours.makefile("rb").read(1)
 
 

@@ -322,8 +322,8 @@ def test_job_with_unusual_name_is_listed_and_displayed(
     link = f"td.name a[href$='{client.get_job_id()}']"
     assert browser.find(link).size["height"] < 200, "a name must fit in a few lines"
     browser.click(link)
-    shown = name.strip() or str(client.get_job_id())
-    browser.find("h1", " ".join(shown[:190].split()))
+    title = name.strip() or str(client.get_job_id())
+    browser.find("h1", " ".join(title[:190].split()))
     browser.find("h1 .badge", "FINISHED")
 
 
@@ -333,7 +333,9 @@ def test_malformed_url_shows_fallback_page(browser: Browser, site: Site, address
     browser.open(f"{site.url}/#/{address}")
     browser.find("h1", "Not found") if "jobs/" in address else browser.find(".tile", "TaskManagers")
     browser.open("about:blank")  # abort requests whose 400 would arrive after the test
-    assert all("400" in one for one in browser.complaints()), "expected only HTTP 400 errors"
+    assert all("400" in complaint for complaint in browser.complaints()), (
+        "expected only HTTP 400 errors"
+    )
 
 
 def test_task_managers_are_shown(browser: Browser, site: Site, endless: str) -> None:
@@ -364,7 +366,7 @@ def test_log_view_supports_follow_and_search(browser: Browser, site: Site) -> No
     browser.click("label", "only matching lines")
     browser.wait(
         lambda: (
-            [one.text for one in browser.all(".lines li") if one.is_displayed()]
+            [line.text for line in browser.all(".lines li") if line.is_displayed()]
             == ["2026-01-01 ERROR something <i>new</i> happened"]
         ),
         "nothing else",
@@ -386,7 +388,9 @@ def test_unknown_job_shows_not_found(browser: Browser, site: Site) -> None:
     browser.see(f"Job {'0' * 32} not found")
     browser.open("about:blank")  # abort requests whose 404 would arrive after the test
     complaints = browser.complaints()
-    assert complaints and all("404" in one for one in complaints), "expected only HTTP 404 errors"
+    assert complaints and all("404" in complaint for complaint in complaints), (
+        "expected only HTTP 404 errors"
+    )
 
 
 @pytest.mark.extended(except_every=7)
@@ -462,7 +466,7 @@ def test_checkpoints_tab_shows_checkpoints_and_restarts(browser: Browser) -> Non
         browser.see("Checkpoint 3, triggered 2 d 2 h ago, is waiting for Map (1/2).")
         browser.see("Checkpoint 2 failed 2 d 2 h ago: the directory <b>/full</b> cannot be written")
         browser.find("[aria-label=Restarts] tr", "ValueError: <b>7</b> is not a price in map (2/2)")
-        states = [one.text for one in browser.all("[aria-label=Checkpoints] .badge")]
+        states = [badge.text for badge in browser.all("[aria-label=Checkpoints] .badge")]
         assert states == ["IN_PROGRESS", "FAILED", "COMPLETED"]
         browser.click("[aria-label=Checkpoints] a", "3")
         vertices = "[aria-label='Checkpoint 3 by vertex'] tr"
@@ -485,11 +489,13 @@ def with_an_error_that_comes_again(manager: JobManager) -> Any:
 
 def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
     with served(with_an_error_that_comes_again) as port:
-        told = "Restarted 3 times for the same error: ValueError"
+        diagnosis = "Restarted 3 times for the same error: ValueError"
         browser.open(f"http://localhost:{port}/")
-        browser.find("td.name .wrong", told)
+        browser.find("td.name .wrong", diagnosis)
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
-        browser.find(".notice", f"{told}. Hint: see Exceptions in the web UI, or run flow logs.")
+        browser.find(
+            ".notice", f"{diagnosis}. Hint: see Exceptions in the web UI, or run flow logs."
+        )
         browser.find(".notice code", "flow logs")
 
 
@@ -559,7 +565,9 @@ def test_web_ui_prompts_for_required_token(browser: Browser) -> None:
         browser.open(f"http://localhost:{port}/")
         browser.type("#token", "wrong\n")
         browser.see("The token is invalid")
-        assert all("401" in one for one in browser.complaints()), "expected only HTTP 401 errors"
+        assert all("401" in complaint for complaint in browser.complaints()), (
+            "expected only HTTP 401 errors"
+        )
         browser.type("#token", "right\n")
         browser.find(".tile", "TaskManagers")
         browser.run("sessionStorage.clear()")
@@ -581,9 +589,9 @@ def test_web_ui_uses_relative_urls_behind_proxy_prefix(browser: Browser) -> None
         browser.find(".tile", "TaskManagers")
         browser.click("#nav a", "Configuration")
         browser.find("h1", "Configuration")
-        asked = browser.run("return performance.getEntriesByType('resource').map(e => e.name)")
-        assert isinstance(asked, list) and asked
-        assert all(one.startswith(f"http://127.0.0.1:{port}/{prefix}/") for one in asked)
+        urls = browser.run("return performance.getEntriesByType('resource').map(e => e.name)")
+        assert isinstance(urls, list) and urls
+        assert all(url.startswith(f"http://127.0.0.1:{port}/{prefix}/") for url in urls)
 
 
 #: A service worker that persists in the browser and intercepts navigation. It responds with a page
@@ -648,4 +656,4 @@ def test_service_worker_planted_by_an_attacker_cannot_act_as_the_cluster_owner(
         browser.click("#nav a", "Overview")
         browser.find(".tile", "TaskManagers")
         complaints = browser.complaints()
-        assert all("401" in one for one in complaints), complaints
+        assert all("401" in complaint for complaint in complaints), complaints

@@ -58,13 +58,13 @@ def install(directory: Path) -> tuple[subprocess.Popen[bytes], int]:
 
 
 def read_until(terminal: int, text: str) -> str:
-    said = b""
-    while text.encode() not in said:
+    output = b""
+    while text.encode() not in output:
         try:
-            said += os.read(terminal, 1024)
+            output += os.read(terminal, 1024)
         except OSError:  # the script has ended
-            pytest.fail(f"{text!r} is not in {said!r}")
-    return said.decode()
+            pytest.fail(f"{text!r} is not in {output!r}")
+    return output.decode()
 
 
 @pytest.mark.slow

@@ -21,11 +21,11 @@ HOME = Path(__file__).parents[3]
 
 def run(*command: object, directory: Path, **variables: str) -> str:
     """Run a command without inherited `FLOW_*` variables or `PYTHONPATH`, and return its stdout."""
-    kept = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
-    kept.pop("PYTHONPATH", None)
+    inherited = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
+    inherited.pop("PYTHONPATH", None)
     done = subprocess.run(
-        [str(one) for one in command],
-        env={**kept, "HOME": str(directory), **variables},
+        [str(argument) for argument in command],
+        env={**inherited, "HOME": str(directory), **variables},
         cwd=directory,
         capture_output=True,
         text=True,
@@ -48,9 +48,9 @@ def test_sdist_and_wheel_are_complete(released: Path) -> None:
     [sources], [wheel] = released.glob("*.tar.gz"), released.glob("*.whl")
     with tarfile.open(sources) as archive:
         in_sources = {name.partition("/")[2] for name in archive.getnames()}
-        told = archive.extractfile(f"{sources.name.removesuffix('.tar.gz')}/PKG-INFO")
-        assert told is not None
-        description = Metadata.from_email(told.read(), validate=True)  # as a package index does
+        metadata = archive.extractfile(f"{sources.name.removesuffix('.tar.gz')}/PKG-INFO")
+        assert metadata is not None
+        description = Metadata.from_email(metadata.read(), validate=True)  # as a package index does
     assert description.description_content_type == "text/markdown"
     assert {"flowyarn/native/kernel.pyx", "conf/flow-conf.yaml", "LICENSE"} <= in_sources
     with zipfile.ZipFile(wheel) as archive:
@@ -70,8 +70,10 @@ def test_wheel_installed_with_pip_runs_an_example_locally_and_on_a_cluster(
     run(sys.executable, "-m", "venv", "new", directory=tmp_path)
     python, flow = tmp_path / "new/bin/python", tmp_path / "new/bin/flow"
     # Pin the dependencies to the versions that CI uses. Newer releases are not tested here.
-    known = re.findall(r"^(\w.*?) \\$", (HOME / ".ci/requirements.txt").read_text(), re.M)
-    (tmp_path / "known").write_text("\n".join(re.sub(r"\[.*?\]", "", one) for one in known))
+    pinned = re.findall(r"^(\w.*?) \\$", (HOME / ".ci/requirements.txt").read_text(), re.M)
+    (tmp_path / "known").write_text(
+        "\n".join(re.sub(r"\[.*?\]", "", requirement) for requirement in pinned)
+    )
     install = (python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
     run(*install, "-c", "known", *released.glob("*.whl"), directory=tmp_path)
 

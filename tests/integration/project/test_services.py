@@ -66,10 +66,10 @@ def _services(directory: Path, *words: str, **settings: str) -> subprocess.Compl
     return result
 
 
-def _databases_after_printed_commands(told: str, directory: Path) -> str:
+def _databases_after_printed_commands(output: str, directory: Path) -> str:
     """Run the commands that `start` printed, then return the Metastore's databases."""
-    commands = [line for line in told.splitlines() if line.startswith("    ")]
-    (conf_dir,) = re.findall(r"'hive-conf-dir' = '(.*)'", told)
+    commands = [line for line in output.splitlines() if line.startswith("    ")]
+    (conf_dir,) = re.findall(r"'hive-conf-dir' = '(.*)'", output)
     program = (
         "from flowyarn.hadoop.metastore.client import *; "
         f"print(*Metastore(MetastoreSettings.of('{conf_dir}')).databases())"
@@ -92,14 +92,14 @@ def test_single_command_starts_metastore_with_kerberos(tmp_path: Path) -> None:
             assert "kinit" in _services(directory, "status", name).stdout
             other = _services(directory, "start", name, HIVE_VERSION="4.0.1")
             assert other.returncode == 1 and "created by Hive 3.1.3, not 4.0.1" in other.stderr
-            for one in (name, "kerberos"):
-                assert "is stopped" in _services(directory, "stop", one).stdout
-            later = _services(directory, "start", name)
-            assert later.returncode == 0, later.stderr
-            assert _databases_after_printed_commands(later.stdout, tmp_path) == "default"
+            for service in (name, "kerberos"):
+                assert "is stopped" in _services(directory, "stop", service).stdout
+            restarted = _services(directory, "start", name)
+            assert restarted.returncode == 0, restarted.stderr
+            assert _databases_after_printed_commands(restarted.stdout, tmp_path) == "default"
         finally:
-            for one in (name, "kerberos"):
-                _services(directory, "stop", one)
+            for service in (name, "kerberos"):
+                _services(directory, "stop", service)
 
 
 def test_kerberos_option_is_rejected_where_it_has_no_effect(metastore: Service) -> None:

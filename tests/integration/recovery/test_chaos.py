@@ -95,9 +95,9 @@ def test_verifier_of_the_copied_kafka_topic_detects_a_lost_duplicated_or_reorder
     all_records = [record(number) for number in range(200)]
     counts: Counter[int] = Counter()
     rows = []
-    for one in all_records:
-        counts[one.key] += 1
-        rows.append((one.key, one.number, counts[one.key]))
+    for entry in all_records:
+        counts[entry.key] += 1
+        rows.append((entry.key, entry.number, counts[entry.key]))
     assert not [*copied(all_records, rows)]
     assert not [*copied(all_records, sorted(rows))], "the order across keys must not matter"
     [key, *_] = (key for key, count in counts.items() if count > 1)

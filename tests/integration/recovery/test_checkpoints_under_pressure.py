@@ -58,11 +58,11 @@ def test_backlog_ahead_of_barrier_is_bounded_with_slow_sink(
 ) -> None:
     """Four unthrottled producers feed a single slow sink."""
     cluster = start_cluster(task_managers=1, slots=PRODUCERS)
-    taken = tmp_path / "taken"
+    log_path = tmp_path / "taken"
 
     def slowly(value: int) -> int:
         time.sleep(rest_s)
-        with taken.open("ab") as log:
+        with log_path.open("ab") as log:
             log.write(bytes([value]))
         return value
 
@@ -80,7 +80,7 @@ def test_backlog_ahead_of_barrier_is_bounded_with_slow_sink(
         [job] = json.loads(capsys.readouterr().out)
         return bool(job["tasks"]["running"] == job["tasks"]["total"])
 
-    await_condition(lambda: taken.exists() and all_run())
+    await_condition(lambda: log_path.exists() and all_run())
     for _ in range(3):
         client.trigger_savepoint(str(tmp_path / "savepoints")).result(DEADLINE_S)
     client.cancel().result(DEADLINE_S)

@@ -62,7 +62,7 @@ def test_dead_letters_survive_failures_of_other_jobs_and_loss_of_job_manager_fil
     shutil.rmtree(tmp_path / "job-manager")
     assert listed("pay/ments 1") == 3
     assert "(Pdb) 0" in flow(
-        "debug", "pay/ments 1", said="p n\nquit\n"
+        "debug", "pay/ments 1", stdin="p n\nquit\n"
     )  # the program is stored too
 
 

@@ -86,7 +86,7 @@ def test_results_are_exactly_once_after_function_failures(
 def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     """Return the slot processes of a TaskManager or the coordinator processes of a JobManager."""
     family = psutil.Process(process.pid).children(recursive=True)
-    return [one for one in family if one.ppid() != process.pid]
+    return [member for member in family if member.ppid() != process.pid]
 
 
 @pytest.mark.slow
@@ -106,9 +106,9 @@ def test_results_are_exactly_once_after_processes_are_killed(
     client = env.execute_async("once")
 
     def restarts() -> int:
-        found = client._rest.get(f"/jobs/{client.get_job_id()}")
-        states = {vertex["status"] for vertex in found["vertices"]}
-        return int(found["restarts"]) if states <= {"RUNNING"} else -1
+        details = client._rest.get(f"/jobs/{client.get_job_id()}")
+        states = {vertex["status"] for vertex in details["vertices"]}
+        return int(details["restarts"]) if states <= {"RUNNING"} else -1
 
     def shown() -> int:
         return len([path for path in out.rglob("part-*") if path.is_file()])
@@ -117,7 +117,7 @@ def test_results_are_exactly_once_after_processes_are_killed(
     [coordinators] = forked_by(cluster.job_manager)
     coordinators.send_signal(signal.SIGKILL)
     await_condition(lambda: restarts() == 1)
-    busy = next(one for one in cluster.processes[1:] if forked_by(one))
+    busy = next(process for process in cluster.processes[1:] if forked_by(process))
     os.kill(forked_by(busy)[0].pid, signal.SIGKILL)
     await_condition(lambda: restarts() == 2)
     go.touch()

@@ -117,32 +117,32 @@ class Place:
 
     def left(self) -> list[Any]:
         """Return the remaining processes and temporary files of all commands started here."""
-        found: list[Any] = list(self.temporary.iterdir())
+        leftovers: list[Any] = list(self.temporary.iterdir())
         for process in psutil.process_iter():
             try:
                 ended = process.status() == psutil.STATUS_ZOMBIE
                 if not ended and process.environ().get(MARK) == self.run:
-                    found.append(process)
+                    leftovers.append(process)
             except psutil.Error:
                 continue
-        return found
+        return leftovers
 
     def check_nothing_is_left(self) -> None:
         deadline = time.monotonic() + DEADLINE_S
         while (left := self.left()) and time.monotonic() < deadline:
             time.sleep(0.01)
-        for one in left:
-            if isinstance(one, psutil.Process):  # kill it so that it cannot affect later tests
+        for process in left:
+            if isinstance(process, psutil.Process):  # kill it so that it cannot affect later tests
                 with contextlib.suppress(psutil.Error):
-                    one.kill()
-                    one.wait(DEADLINE_S)
+                    process.kill()
+                    process.wait(DEADLINE_S)
         assert left == []
         self.temporary.rmdir()
 
     def results(self) -> list[Path]:
         """Return the committed output files, which would suggest that a job had succeeded."""
         out = self.directory / "out"
-        return [out] if out.is_file() else [one for one in out.glob("*") if one.name[0] != "."]
+        return [out] if out.is_file() else [path for path in out.glob("*") if path.name[0] != "."]
 
 
 class Cluster(Place):
@@ -161,7 +161,7 @@ class Cluster(Place):
         return [slot for zygote in manager.children() for slot in zygote.children()]
 
     def only_job(self) -> str:
-        running = [one["id"] for one in self.get("/jobs")["jobs"] if one["status"] == "RUNNING"]
+        running = [job["id"] for job in self.get("/jobs")["jobs"] if job["status"] == "RUNNING"]
         [job_id] = running
         return str(job_id)
 

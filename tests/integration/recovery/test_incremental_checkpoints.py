@@ -92,13 +92,13 @@ class Job:
         """Return the latest completed checkpoint's ID, its shared files, and all shared files."""
         directory = self.checkpoints / str(client.get_job_id())
         for path in sorted(
-            directory.glob("chk-*"), key=lambda one: int(one.name[4:]), reverse=True
+            directory.glob("chk-*"), key=lambda path: int(path.name[4:]), reverse=True
         ):
             try:
                 content = metadata.read((path / "_metadata").read_bytes(), str(path))
             except FileNotFoundError:
                 continue
-            there = {one.name for one in (directory / "shared").iterdir()}
+            there = {path.name for path in (directory / "shared").iterdir()}
             return content.checkpoint_id, needed_by(content), there
         return None
 
@@ -107,10 +107,10 @@ class Job:
         before = (self.newest(client) or (0,))[0]
 
         def has_incremental_checkpoint() -> bool:
-            found = self.newest(client)
-            if found is None or found[0] <= before:
+            checkpoint = self.newest(client)
+            if checkpoint is None or checkpoint[0] <= before:
                 return False
-            number, needed, _ = found
+            number, needed, _ = checkpoint
             return any(not file.startswith(f"{number}.") for file in needed)
 
         await_condition(has_incremental_checkpoint)
@@ -125,7 +125,7 @@ class Job:
 
 def slots_of(process: Any) -> list[psutil.Process]:
     family = psutil.Process(process.pid).children(recursive=True)
-    return [one for one in family if one.ppid() != process.pid]
+    return [member for member in family if member.ppid() != process.pid]
 
 
 def test_state_survives_slot_loss_task_manager_loss_and_rescaling(
@@ -135,16 +135,16 @@ def test_state_survives_slot_loss_task_manager_loss_and_rescaling(
     client = job.start(cluster.environment(2))
 
     def restarted(times: int) -> bool:
-        found = client._rest.get(f"/jobs/{client.get_job_id()}")
-        states = {vertex["status"] for vertex in found["vertices"]}
-        return found["restarts"] >= times and states == {"RUNNING"}
+        details = client._rest.get(f"/jobs/{client.get_job_id()}")
+        states = {vertex["status"] for vertex in details["vertices"]}
+        return details["restarts"] >= times and states == {"RUNNING"}
 
     job.await_incremental(client)
-    busy = next(one for one in cluster.task_managers() if slots_of(one))
+    busy = next(manager for manager in cluster.task_managers() if slots_of(manager))
     slots_of(busy)[0].send_signal(signal.SIGKILL)
     await_condition(lambda: restarted(1))
     job.await_incremental(client)
-    busy = next(one for one in cluster.task_managers() if slots_of(one))
+    busy = next(manager for manager in cluster.task_managers() if slots_of(manager))
     busy.kill()
     await_condition(lambda: restarted(2))
     job.await_incremental(client)
@@ -171,11 +171,13 @@ def test_canceled_job_retains_only_files_of_last_checkpoint(
     assert left is not None and left[1] == left[2] != set()
 
     path = str(directory / f"chk-{left[0]}")
-    again = job.start(cluster.environment(3), **{"execution.state-recovery.path": path})
-    job.await_incremental(again)
-    taken = job.newest(again)
-    assert taken is not None and not taken[1] & left[1], "the new job must not share old files"
-    savepoint = again.stop_with_savepoint(False, str(tmp_path / "savepoints")).result(DEADLINE_S)
+    restored = job.start(cluster.environment(3), **{"execution.state-recovery.path": path})
+    job.await_incremental(restored)
+    checkpoint = job.newest(restored)
+    assert checkpoint is not None and not checkpoint[1] & left[1], (
+        "the new job must not share old files"
+    )
+    savepoint = restored.stop_with_savepoint(False, str(tmp_path / "savepoints")).result(DEADLINE_S)
     assert job.newest(client) == left
     job.go.touch()
     last = job.start(cluster.environment(1), **{"execution.state-recovery.path": savepoint})

@@ -70,9 +70,9 @@ def completed(client: Any) -> int:
 def test_job_resumes_after_job_manager_is_killed_or_stopped(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    kept = tmp_path / "ha"
+    ha_directory = tmp_path / "ha"
     cluster = start_cluster(
-        task_managers=2, slots=1, options=f"high-availability.storageDir: {kept}"
+        task_managers=2, slots=1, options=f"high-availability.storageDir: {ha_directory}"
     )
     client = counted(cluster.environment(), tmp_path / "out")
     result = client.get_job_execution_result()
@@ -88,9 +88,9 @@ def test_job_resumes_after_job_manager_is_killed_or_stopped(
     assert sorted(int(n) for file in files for n in file.read_text().split()) == [*range(NUMBERS)]
     progress = client.progress()
     assert progress.restarts == 3
-    assert all(one.cause.startswith("JobManagerLost") for one in progress.last_restarts)
+    assert all(restart.cause.startswith("JobManagerLost") for restart in progress.last_restarts)
     assert progress.last_restarts[-1].checkpoint_id
-    await_condition(lambda: not list((kept / "default" / "checkpoints").iterdir()))
+    await_condition(lambda: not list((ha_directory / "default" / "checkpoints").iterdir()))
 
     kill(cluster)
     cluster.start_job_manager()
@@ -191,10 +191,10 @@ def test_flow_run_command_stays_attached_across_a_job_manager_failover(
         kill(cluster)
         cluster.start_job_manager()
         (tmp_path / "release").touch()
-        said = run.communicate(timeout=DEADLINE_S)[1]
-    assert run.returncode == 0, said
+        stderr = run.communicate(timeout=DEADLINE_S)[1]
+    assert run.returncode == 0, stderr
     assert (tmp_path / "out").read_text().split() == [str(n + 1) for n in range(NUMBERS)]
-    [line] = [one for one in said.splitlines() if one.startswith("restarted")]
+    [line] = [line for line in stderr.splitlines() if line.startswith("restarted")]
     assert line.startswith("restarted from checkpoint ")
     assert line.endswith("(1st time): JobManagerLost: another JobManager has taken over the job")
 
@@ -258,8 +258,8 @@ def test_two_clusters_cannot_share_storage_directory(
 
     first = start_cluster(task_managers=0, slots=1, options=options("/first"))
     second = start_cluster(task_managers=0, slots=1, options=options("/second"))
-    kept = tmp_path / "ha" / "default"
-    await_condition(lambda: (kept / "leader-2").exists())
+    ha_directory = tmp_path / "ha" / "default"
+    await_condition(lambda: (ha_directory / "leader-2").exists())
     env = first.environment()
     with pytest.raises(ClusterError):
         counted(env, tmp_path / "out")  # the JobManager checks its leadership before storing a job

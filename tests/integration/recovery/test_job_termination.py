@@ -59,12 +59,14 @@ def test_killing_flow_run_prints_a_command_that_resumes_the_job_from_its_checkpo
     with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as run:
         await_condition(lambda: list(tmp_path.glob("checkpoints/*/chk-*/_metadata")))
         run.kill()
-        said = run.communicate(timeout=DEADLINE_S)[1]  # the program prints the command, then exits
+        stderr = run.communicate(timeout=DEADLINE_S)[
+            1
+        ]  # the program prints the command, then exits
     (tmp_path / "release").touch()
-    [line] = re.findall(r"^    flow (run -s .*)$", said, re.MULTILINE)
+    [line] = re.findall(r"^    flow (run -s .*)$", stderr, re.MULTILINE)
     subprocess.run([*flow, *shlex.split(line)], cwd=tmp_path, check=True, timeout=DEADLINE_S)
-    shown = [int(n) for file in (tmp_path / "out").iterdir() for n in file.read_text().split()]
-    assert sorted(shown) == [*range(1, NUMBERS + 1)]
+    committed = [int(n) for file in (tmp_path / "out").iterdir() for n in file.read_text().split()]
+    assert sorted(committed) == [*range(1, NUMBERS + 1)]
 
 
 def test_task_manager_that_wakes_from_suspension_does_not_overwrite_newer_jdbc_rows(

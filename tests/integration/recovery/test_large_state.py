@@ -28,14 +28,14 @@ from flowyarn.datastream.state import ValueStateDescriptor
 class Keep(KeyedProcessFunction):
     def open(self, runtime_context):
         descriptor = ValueStateDescriptor("kept", Types.PICKLED_BYTE_ARRAY())
-        self.kept = runtime_context.get_state(descriptor)
+        self.state = runtime_context.get_state(descriptor)
 
     def process_element(self, value, ctx):
-        self.kept.update((value, os.urandom({VALUE_BYTES})))
+        self.state.update((value, os.urandom({VALUE_BYTES})))
         ctx.timer_service().register_event_time_timer(value)
 
     def on_timer(self, timestamp, ctx):
-        number, data = self.kept.value()
+        number, data = self.state.value()
         assert number == timestamp == ctx.get_current_key() and len(data) == {VALUE_BYTES}
         yield number
 
@@ -45,8 +45,8 @@ env = StreamExecutionEnvironment.get_execution_environment(configuration)
 numbers = env.from_source(
     NumberSequenceSource(1, {KEYS}), WatermarkStrategy.no_watermarks(), "numbers", Types.LONG()
 )
-kept = numbers.key_by(lambda number: number).process(Keep(), Types.LONG())
-print(sum(kept.execute_and_collect()))
+sizes = numbers.key_by(lambda number: number).process(Keep(), Types.LONG())
+print(sum(sizes.execute_and_collect()))
 """
 
 

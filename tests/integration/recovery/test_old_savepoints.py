@@ -76,8 +76,12 @@ def right() -> tuple[set[str], set[str]]:
     keys = [range(key, NUMBERS, KEYS) for key in range(KEYS)]
     windows = [range(start, start + WINDOW) for start in range(0, NUMBERS, WINDOW)]
     return (
-        {f"{one[0]}: {len(one)} {sum(one)} {sum(n * n for n in one)}" for one in keys},
-        {f"window {sum(n for n in one if n % KEYS == k)}" for one in windows for k in range(KEYS)},
+        {f"{group[0]}: {len(group)} {sum(group)} {sum(n * n for n in group)}" for group in keys},
+        {
+            f"window {sum(n for n in window if n % KEYS == k)}"
+            for window in windows
+            for k in range(KEYS)
+        },
     )
 
 

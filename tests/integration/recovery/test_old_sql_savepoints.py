@@ -64,7 +64,7 @@ def right() -> dict[str, set[tuple[Any, ...]]]:
         "total of totals": {(0, ROWS)},
         "best": {(k, v) for k, ids in enumerate(of_key) for v in sorted(map(value, ids))[-2:]},
         "latest": {(k, ids[-1]) for k, ids in enumerate(of_key)},
-        "minutes": {(one[0], k, MINUTE // KEYS) for one in minutes for k in range(KEYS)},
+        "minutes": {(minute[0], k, MINUTE // KEYS) for minute in minutes for k in range(KEYS)},
         "running": {(n, sum(range(n % KEYS, n + 1, KEYS))) for n in range(ROWS)},
         "joined": {(k, len(ids), max(map(value, ids))) for k, ids in enumerate(of_key)},
         "near": {(n, n + 10) for n in range(ROWS - 10)},
@@ -92,7 +92,9 @@ class Change:
         self._name = name
 
     def __call__(self, row: Any) -> tuple[str, bool, tuple[Any, ...]]:
-        seconds = [int(one.timestamp()) if hasattr(one, "timestamp") else one for one in row]
+        seconds = [
+            int(value.timestamp()) if hasattr(value, "timestamp") else value for value in row
+        ]
         return self._name, row.get_row_kind().value % 2 == 0, tuple(seconds)
 
 
@@ -106,12 +108,12 @@ def test_sql_queries_restore_from_old_savepoint(path: Path, parallelism: int) ->
     with build(env, 1_000_000).execute_and_collect() as changes:
         for name, comes, row in changes:
             counts[name][row] += 1 if comes else -1
-    for name, wanted in right().items():
+    for name, expected in right().items():
         # Rows emitted before the savepoint may be retracted, but are not emitted again.
         rows = set(+counts[name])
-        assert rows and rows <= wanted, name
+        assert rows and rows <= expected, name
         if name in ("totals", "total of totals", "latest", "joined"):
-            assert rows == wanted, "the last row of each key must be emitted after the savepoint"
+            assert rows == expected, "the last row of each key must be emitted after the savepoint"
 
 
 def make(name: str) -> None:

@@ -35,7 +35,7 @@ def lines_of(directory: Path) -> list[int]:
 def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     """Return the slot processes of a TaskManager or the coordinator processes of a JobManager."""
     family = psutil.Process(process.pid).children(recursive=True)
-    return [one for one in family if one.ppid() != process.pid]
+    return [member for member in family if member.ppid() != process.pid]
 
 
 @pytest.mark.slow
@@ -61,20 +61,20 @@ def test_job_recovers_when_a_coordinator_process_a_slot_or_a_task_manager_is_kil
         return client._rest.get(f"/jobs/{client.get_job_id()}")
 
     def runs_again(restarts: int) -> bool:
-        found = job()
-        states = {vertex["status"] for vertex in found["vertices"]}
-        return found["restarts"] == restarts and states <= {"RUNNING", "FINISHED"}
+        details = job()
+        states = {vertex["status"] for vertex in details["vertices"]}
+        return details["restarts"] == restarts and states <= {"RUNNING", "FINISHED"}
 
     await_condition(lambda: runs_again(0) and forked_by(cluster.job_manager))
     [coordinators] = forked_by(cluster.job_manager)
     coordinators.send_signal(signal.SIGKILL)
     await_condition(lambda: runs_again(1))
 
-    busy = next(one for one in managers.values() if forked_by(one))
+    busy = next(manager for manager in managers.values() if forked_by(manager))
     forked_by(busy)[0].send_signal(signal.SIGKILL)
     await_condition(lambda: runs_again(2))
 
-    busy = next(one for one in managers.values() if forked_by(one))
+    busy = next(manager for manager in managers.values() if forked_by(manager))
     busy.kill()
     busy.wait(DEADLINE_S)
     await_condition(lambda: runs_again(3))
@@ -84,7 +84,7 @@ def test_job_recovers_when_a_coordinator_process_a_slot_or_a_task_manager_is_kil
     assert lines_of(out) == list(range(100))
     [metric] = client._rest.get(f"/jobs/{client.get_job_id()}/metrics?get=numRestarts")
     assert float(metric["value"]) == 3
-    causes = [one.cause.partition(":")[0] for one in client.progress().last_restarts]
+    causes = [restart.cause.partition(":")[0] for restart in client.progress().last_restarts]
     assert causes == ["CoordinatorError", "SlotLost", "TaskManagerLost"]
 
 
@@ -138,16 +138,16 @@ def test_only_failed_pipeline_region_restarts(
         return count
 
     await_condition(lambda: completed() > 1)
-    before = {one.pid for one in forked_by(slots)}
+    before = {process.pid for process in forked_by(slots)}
     os.kill(min(before), signal.SIGKILL)
     await_condition(lambda: client._rest.get(path)["restarts"] == 1)
     then = completed()
     await_condition(lambda: completed() > then)  # all subtasks are running again
-    assert len(before & {one.pid for one in forked_by(slots)}) == 2
+    assert len(before & {process.pid for process in forked_by(slots)}) == 2
     (tmp_path / "go").touch()
     client.get_job_execution_result().result(DEADLINE_S)
     tallies = [tuple(map(int, (tmp_path / str(n)).read_text().split())) for n in range(3)]
-    assert [sum(one) for one in zip(*tallies, strict=True)] == [30_000, 30_000 * 29_999 // 2]
+    assert [sum(column) for column in zip(*tallies, strict=True)] == [30_000, 30_000 * 29_999 // 2]
 
 
 @pytest.mark.slow(after=1)
@@ -230,7 +230,7 @@ def test_flow_run_reports_restart_cause(tmp_path: Path) -> None:
         command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False
     )
     assert done.returncode == 0, done
-    [line] = [one for one in done.stderr.splitlines() if "restarted" in one]
+    [line] = [line for line in done.stderr.splitlines() if "restarted" in line]
     assert line.startswith(
         "restarted from the beginning (1st time): ValueError: not yet in Source: "
     )
@@ -284,9 +284,9 @@ def test_exception_in_the_snapshot_state_method_is_printed_each_time_it_fails_th
     (tmp_path / "flowyarn").mkdir()  # a checkout that Python mistakes for a package
     command = [sys.executable, "job.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
-    shown = done.stderr.partition("restarted from the beginning (1st time): ")[2]
-    assert shown.startswith("ValueError: no state today in"), done.stderr
-    assert "(job.py, line 15)" in shown.splitlines()[0]
-    assert shown.count('raise ValueError("no state today")') == 2, (
+    cause = done.stderr.partition("restarted from the beginning (1st time): ")[2]
+    assert cause.startswith("ValueError: no state today in"), done.stderr
+    assert "(job.py, line 15)" in cause.splitlines()[0]
+    assert cause.count('raise ValueError("no state today")') == 2, (
         "expected one traceback for the restart and one for the final failure"
     )

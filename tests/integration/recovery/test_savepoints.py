@@ -199,7 +199,7 @@ def test_running_job_is_rescaled(
     job.await_more()
     assert flow(["rescale", "-m", address, job_id, "-p", "2"]) == 0
     assert parallelism() == {2}
-    assert [one.cause for one in client.progress().last_restarts] == [
+    assert [restart.cause for restart in client.progress().last_restarts] == [
         "Rescaling: parallelism 3 was requested",
         "Rescaling: parallelism 2 was requested",
     ]
@@ -289,14 +289,14 @@ def test_cli_triggers_inspects_and_disposes_savepoints(
     assert f"for job {job_id} completed" in run_flow("checkpoint", job_id)
     path = run_flow("savepoint", job_id, job.savepoints).split("Path: ")[1].splitlines()[0]
     assert (Path(path) / "_metadata").exists()
-    told = run_flow("savepoint", "inspect", path)
-    assert f"of counts ({job_id})" in told
-    assert f"uid counts, parallelism 1 (max 128)\n    count (value by key): {KEYS}" in told
+    output = run_flow("savepoint", "inspect", path)
+    assert f"of counts ({job_id})" in output
+    assert f"uid counts, parallelism 1 (max 128)\n    count (value by key): {KEYS}" in output
     rows = run_flow("savepoint", "inspect", path, "--operator", "counts", "--state", "count")
     assert {json.loads(row)["key"] for row in rows.splitlines()} == set(range(KEYS))
     file = str(tmp_path / "count.parquet")
-    told = run_flow("savepoint", "inspect", path, "--state", "count", "-o", file)
-    assert f"{KEYS} entries written to {file}" in told
+    output = run_flow("savepoint", "inspect", path, "--state", "count", "-o", file)
+    assert f"{KEYS} entries written to {file}" in output
     assert parquet.read_table(file).num_rows == KEYS
     assert f"'{path}' disposed" in run_flow("savepoint", "--dispose", path)
     assert not Path(path).exists()

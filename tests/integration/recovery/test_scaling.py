@@ -95,7 +95,7 @@ def test_reactive_mode_uses_all_available_slots(
     await_condition(lambda: job.runs_with(4))
     cluster.task_manager.kill()
     await_condition(lambda: job.runs_with(2))
-    causes = [one.cause for one in job.client.progress().last_restarts]
+    causes = [restart.cause for restart in job.client.progress().last_restarts]
     assert causes[0] == "Rescaling: parallelism 4 instead of 2: there are slots for 4"
     assert causes[-1] == "Rescaling: parallelism 2 instead of 4: there are slots for 2"
     job.check_end()
@@ -116,6 +116,6 @@ def test_autoscaler_scales_up_overloaded_job(
     job = Job(env, f"localhost:{cluster.rest_port}", tmp_path, capsys)
     await_condition(lambda: job.runs_with(2))
     assert flow(["list", "-m", job.address]) == 0
-    told = capsys.readouterr().out
-    assert "parallelism 2 instead of 1: KEYED PROCESS" in told and " was busy " in told
+    output = capsys.readouterr().out
+    assert "parallelism 2 instead of 1: KEYED PROCESS" in output and " was busy " in output
     job.check_end()

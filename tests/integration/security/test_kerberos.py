@@ -80,9 +80,9 @@ def test_jvm_that_submits_to_yarn_receives_the_kerberos_ticket_and_krb5_conf(
     assert kdc.log_in("alice", os.environ["KRB5CCNAME"]) == 0
     with SkeinDriver.start(kerberos=True) as driver, pytest.raises(ClusterError):
         driver.started()
-    said = (tmp_path / "said").read_text()
-    assert f"-Djava.security.krb5.conf={kdc.realm.configuration}" in said
-    assert "Ticket cache: FILE:" in said and f"alice@{REALM}" in said
+    output = (tmp_path / "said").read_text()
+    assert f"-Djava.security.krb5.conf={kdc.realm.configuration}" in output
+    assert "Ticket cache: FILE:" in output and f"alice@{REALM}" in output
 
 
 def test_missing_and_expired_tickets_raise_different_errors(kdc: Kdc) -> None:

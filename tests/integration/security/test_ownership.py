@@ -109,7 +109,7 @@ def test_iceberg_deletes_no_file_outside_the_table(lake: Lake, tmp_path: Path) -
     location, outside = Path(lake.table.location().removeprefix("file://")), tmp_path / "outside"
     outside.mkdir()
     lake.table.append(ROW)
-    [own] = location.glob("data/*.parquet")
+    [data_file] = location.glob("data/*.parquet")
     (location / "data" / "link").symlink_to(outside)
     imported = [
         outside / "plain.parquet",
@@ -131,7 +131,7 @@ def test_iceberg_deletes_no_file_outside_the_table(lake: Lake, tmp_path: Path) -
     log = [{"timestamp-ms": 1, "metadata-file": f"file://{outside}/00000-old.metadata.json"}]
     lake.edit(properties, age_ms=30 * DAY_MS, **{"metadata-log": log})
     lake.insert()
-    assert not own.exists()
+    assert not data_file.exists()
     assert files_in(outside) == before
 
 
@@ -310,8 +310,8 @@ def test_show_create_table_escapes_identifiers() -> None:
     columns = "`a`` INT, ``b` ROW<`c``d` INT>"
     tables = execute(f"CREATE TABLE `t``` ({columns}) WITH ('connector' = 'print')")
     [[statement]] = tables.execute_sql("SHOW CREATE TABLE `t```").collect()
-    [[again]] = execute(statement).execute_sql("SHOW CREATE TABLE `t```").collect()
-    assert again == statement
+    [[shown_statement]] = execute(statement).execute_sql("SHOW CREATE TABLE `t```").collect()
+    assert shown_statement == statement
     assert columns in statement
 
 

@@ -77,11 +77,11 @@ class Inspector:
     def run(self, command: str, *options: object, code: int = 0) -> str:
         if command == "apply":
             return self.apply("--dry-run", *options, code=code)
-        own = {
+        command_options = {
             "rehearse": ("--against", self.program),
             "debug": ("--case", self.directory / "case"),
         }
-        return flow(command, *own.get(command, ()), *options, self.program, code=code)
+        return flow(command, *command_options.get(command, ()), *options, self.program, code=code)
 
     def apply(self, *options: object, code: int = 0) -> str:
         address = f"localhost:{self._request.getfixturevalue('cluster').rest_port}"

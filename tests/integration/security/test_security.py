@@ -88,8 +88,8 @@ class Cluster:
         return int(sum(vertex["metrics"]["write-records"] for vertex in job["vertices"]))
 
     def processes(self) -> set[int]:
-        roots = [psutil.Process(one.pid) for one in self.cluster.processes]
-        return {one.pid for root in roots for one in (root, *root.children(recursive=True))}
+        roots = [psutil.Process(process.pid) for process in self.cluster.processes]
+        return {process.pid for root in roots for process in (root, *root.children(recursive=True))}
 
     def ask(self, requests: list[bytes], wait_s: float = stranger.RETRY_TIMEOUT_S) -> list[bytes]:
         """Send the requests as another user and return the responses."""
@@ -100,10 +100,10 @@ class Cluster:
 def cluster(
     start_cluster_of_module: Callable[..., Any], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
-    found = Cluster(start_cluster_of_module, tmp_path_factory.mktemp("owner"))
-    yield found
-    found.client.kill()
-    found.client.communicate()
+    cluster = Cluster(start_cluster_of_module, tmp_path_factory.mktemp("owner"))
+    yield cluster
+    cluster.client.kill()
+    cluster.client.communicate()
 
 
 @pytest.fixture
@@ -119,31 +119,33 @@ pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("unharmed")]
 
 
 def statuses(answers: list[bytes]) -> list[int]:
-    assert all(one.startswith(b"HTTP/1.1 ") for one in answers), answers
-    return [int(one.split()[1]) for one in answers]
+    assert all(answer.startswith(b"HTTP/1.1 ") for answer in answers), answers
+    return [int(answer.split()[1]) for answer in answers]
 
 
 def test_cluster_listens_only_on_rest_port(cluster: Cluster) -> None:
     listening = {
-        one.laddr.port
+        connection.laddr.port
         for pid in cluster.processes()
-        for one in psutil.Process(pid).net_connections("inet")
-        if one.status == psutil.CONN_LISTEN
+        for connection in psutil.Process(pid).net_connections("inet")
+        if connection.status == psutil.CONN_LISTEN
     }
     assert listening == {cluster.port}
 
 
 def _can_connect(paths: list[str]) -> list[str]:
-    found = []
+    matching_paths = []
     for path in paths:
-        with socket.socket(socket.AF_UNIX) as one:
-            if one.connect_ex(path) == 0:
-                found.append(path)
-    return found
+        with socket.socket(socket.AF_UNIX) as connection:
+            if connection.connect_ex(path) == 0:
+                matching_paths.append(path)
+    return matching_paths
 
 
 def test_sockets_and_secret_are_accessible_only_to_owner(cluster: Cluster) -> None:
-    sockets = [str(one) for one in cluster.cluster.directory.glob("flowyarn-*/slot-*/data-*.sock")]
+    sockets = [
+        str(path) for path in cluster.cluster.directory.glob("flowyarn-*/slot-*/data-*.sock")
+    ]
     sockets.append(str(socket_path("rest", cluster.port)))
     assert len(sockets) == 3 and _can_connect(sockets) == sockets, (
         "the owner must be able to connect"
@@ -157,7 +159,7 @@ def test_sockets_and_secret_are_accessible_only_to_owner(cluster: Cluster) -> No
 @pytest.mark.parametrize("tail", ["", "%0a", "%0d%0a", "/", "//", "%00", ";", "%2e", "?a=%0a"])
 def test_other_user_cannot_submit_cancel_or_shut_down(cluster: Cluster, tail: str) -> None:
     before = cluster.get("/jobs")
-    own = f"localhost:{cluster.port}"
+    local_host = f"localhost:{cluster.port}"
     requests = [
         stranger.http(method, path + tail, {"Host": host, **origin}, body)
         for method, path, body in (
@@ -167,8 +169,8 @@ def test_other_user_cannot_submit_cancel_or_shut_down(cluster: Cluster, tail: st
             ("PATCH", f"/jobs/{cluster.job_id}?mode=cancel", b""),
             ("PUT", f"/jobs/{cluster.job_id}/yarn-cancel", b""),
         )
-        for host in (own, "127.0.0.1")
-        for origin in ({}, {"Origin": "http://localhost:3000"}, {"Origin": f"http://{own}"})
+        for host in (local_host, "127.0.0.1")
+        for origin in ({}, {"Origin": "http://localhost:3000"}, {"Origin": f"http://{local_host}"})
     ]
     assert set(statuses(cluster.ask(requests))) <= {401, 403, 404, 405}
     assert cluster.get("/jobs") == before
@@ -177,7 +179,7 @@ def test_other_user_cannot_submit_cancel_or_shut_down(cluster: Cluster, tail: st
 def test_other_user_cannot_read_results_or_logs(cluster: Cluster) -> None:
     ids = set(re.findall(r"[0-9a-f]{32}", json.dumps(cluster.get(f"/jobs/{cluster.job_id}/plan"))))
     (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
-    paths = [f"/jobs/{cluster.job_id}/coordinators/{one}" for one in ids]
+    paths = [f"/jobs/{cluster.job_id}/coordinators/{operator_id}" for operator_id in ids]
     requests = [stranger.http("POST", path, body=b'{"position": 0}') for path in paths]
     for path in (
         "/jobmanager/log",
@@ -187,7 +189,7 @@ def test_other_user_cannot_read_results_or_logs(cluster: Cluster) -> None:
         requests.append(stranger.http("GET", path))
     answers = cluster.ask(requests)
     assert set(statuses(answers)) == {401}
-    assert not any(MARK.encode() in one for one in answers)
+    assert not any(MARK.encode() in answer for answer in answers)
 
 
 #: Forwards connections from a local port, like `ssh -L` and `kubectl port-forward`.
@@ -235,8 +237,8 @@ def test_client_connecting_through_a_tunnel_can_only_view_the_job_overview(
             stranger.http("POST", "/jobs", body=b"x"),
             stranger.http("DELETE", "/cluster"),
         ]
-        said = as_other_user(stranger.say_each, near, requests)
-        assert statuses(said) == [200, 401, 401, 401, 401, 401]
+        answers = as_other_user(stranger.say_each, near, requests)
+        assert statuses(answers) == [200, 401, 401, 401, 401, 401]
     finally:
         tunnel.kill()
         tunnel.communicate()
@@ -272,12 +274,12 @@ with socket.create_connection(("127.0.0.1", int(port))) as server:
 
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
-    "how, status", [("closed", 401), ("reset", 401), ("unix", 401), ("no client", 200)]
+    "mode, status", [("closed", 401), ("reset", 401), ("unix", 401), ("no client", 200)]
 )
 def test_proxied_request_needs_a_token_even_after_the_original_client_disconnects(
-    cluster: Cluster, how: str, status: int
+    cluster: Cluster, mode: str, status: int
 ) -> None:
-    command = [sys.executable, "-c", LATE_PROXY, how, str(cluster.port)]
+    command = [sys.executable, "-c", LATE_PROXY, mode, str(cluster.port)]
     assert int(subprocess.run(command, capture_output=True, check=True).stdout) == status
 
 
@@ -299,9 +301,9 @@ def test_cluster_owners_browser_is_trusted_only_at_the_host_name_printed_by_flow
         assert _own_status(host, cluster.port, Host="localhost") == 200
     flow = [sys.executable, "-m", "flowyarn.cli.main", "web", "-m", f"localhost:{cluster.port}"]
     page = subprocess.run(flow, capture_output=True, text=True, check=True).stdout.strip()
-    found = re.fullmatch(rf"http://([0-9a-f]+\.localhost:{cluster.port})/#token=(\w+)", page)
-    assert found is not None, page
-    printed, token = found.groups()
+    match = re.fullmatch(rf"http://([0-9a-f]+\.localhost:{cluster.port})/#token=(\w+)", page)
+    assert match is not None, page
+    printed, token = match.groups()
     plain = f"localhost:{cluster.port}"
     for host, status in ((plain, 401), (f"other.{plain}", 401), (printed, 200)):
         headers = {"Host": host, "Sec-Fetch-Site": "same-origin"}
@@ -334,7 +336,9 @@ def test_large_request_bodies_are_not_buffered(cluster: Cluster) -> None:
     before = manager.memory_info().rss
     path = f"/jobs/{cluster.job_id}/coordinators/x"
     large = {"Content-Length": str(800 << 20)}
-    cluster.ask([stranger.http("POST", one, large, b"x" * (20 << 20)) for one in (path, "/jobs")])
+    cluster.ask(
+        [stranger.http("POST", url_path, large, b"x" * (20 << 20)) for url_path in (path, "/jobs")]
+    )
     assert manager.memory_info().rss < before + (16 << 20)
 
 
@@ -357,7 +361,7 @@ class _Careless(http.client.HTTPConnection):
 def test_fuzzed_requests_cause_no_server_errors(cluster: Cluster) -> None:
     """The requests are sent as the owner, so that they get past authentication."""
     templates = [
-        re.sub(r"\{(\w+)(?::\w+)?\}", "{}", one) for one in _paths(cluster) if "yarn-" not in one
+        re.sub(r"\{(\w+)(?::\w+)?\}", "{}", path) for path in _paths(cluster) if "yarn-" not in path
     ]
     odd = [
         "",
@@ -426,7 +430,7 @@ def _paths(cluster: Cluster) -> list[str]:
     manager = JobManager(configuration, SystemClock(), epoch="e")
     jobs = JobHandlers(manager, configuration)
     cluster_handlers = ClusterHandlers(manager, configuration, None)
-    return [one.path for one in routes(jobs, cluster_handlers, OperationHandlers(manager))]
+    return [route.path for route in routes(jobs, cluster_handlers, OperationHandlers(manager))]
 
 
 # --------------------------------------------------------------------------- cluster impersonation
@@ -545,8 +549,8 @@ def test_files_planted_by_other_user_are_neither_trusted_nor_overwritten(
         )
         return done.stdout + done.stderr
 
-    said = run(str(SCRIPTS / "jobmanager.sh"), "start")
-    assert "Starting" in said, said
+    output = run(str(SCRIPTS / "jobmanager.sh"), "start")
+    assert "Starting" in output, output
     listed = run(sys.executable, "-P", "-m", "flowyarn.cli.main", "list")
     assert "No running jobs" in listed, listed
     assert "Stopping" in run(str(SCRIPTS / "jobmanager.sh"), "stop")

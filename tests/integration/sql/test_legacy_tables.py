@@ -41,8 +41,8 @@ def tables_at(parallelism: int, batch: bool = False) -> StreamTableEnvironment:
 
 
 def rows(table: Table) -> list[tuple[Any, ...]]:
-    with table.execute().collect() as found:
-        return sorted(map(tuple, found))
+    with table.execute().collect() as results:
+        return sorted(map(tuple, results))
 
 
 @pytest.mark.parametrize("parallelism", [1, 3])
@@ -130,8 +130,10 @@ def test_rowtime_descriptor_reads_epoch_milliseconds(tmp_path: Path, parallelism
 
 
 def test_kafka_descriptor_reads_and_writes_topics(kafka: KafkaServer) -> None:
-    given, made = kafka.new_topic(), kafka.new_topic()
-    kafka.write(given, [json.dumps({"n": n, "time": f"2026-01-02T03:04:0{n}Z"}) for n in range(3)])
+    source_topic, sink_topic = kafka.new_topic(), kafka.new_topic()
+    kafka.write(
+        source_topic, [json.dumps({"n": n, "time": f"2026-01-02T03:04:0{n}Z"}) for n in range(3)]
+    )
     tables = tables_at(1)
     tables.get_config().set_local_timezone("Asia/Tokyo")
 
@@ -140,33 +142,35 @@ def test_kafka_descriptor_reads_and_writes_topics(kafka: KafkaServer) -> None:
         return Kafka().version("universal").topic(name).properties(servers)
 
     time = Rowtime().timestamps_from_field("time").watermarks_periodic_ascending()
-    tables.connect(topic(given).start_from_specific_offset(0, 1)).with_format(
+    tables.connect(topic(source_topic).start_from_specific_offset(0, 1)).with_format(
         Json().fail_on_missing_field(True).json_schema("{type: 'object'}")
     ).with_schema(
         Schema().field("ts", DataTypes.TIMESTAMP(3)).rowtime(time).field("n", INT)
     ).create_temporary_table("given")
-    with tables.from_path("given").execute().collect() as found:
-        read = [tuple(row) for row in islice(found, 2)]
+    with tables.from_path("given").execute().collect() as results:
+        read = [tuple(row) for row in islice(results, 2)]
     assert read == [(datetime.datetime(2026, 1, 2, 3, 4, n), n) for n in (1, 2)]
 
-    tables.connect(topic(made).sink_partitioner_fixed()).with_format(
+    tables.connect(topic(sink_topic).sink_partitioner_fixed()).with_format(
         Csv().field_delimiter(";")
     ).with_schema(
         Schema().field("n", INT).field("s", STRING).field("now", "SQL_TIMESTAMP").proctime()
     ).create_temporary_table("made")
     tables.execute_sql("INSERT INTO made VALUES (1, 'a')").wait()
-    (message,) = kafka.read(made)
+    (message,) = kafka.read(sink_topic)
     assert message.value() == b"1;a"
 
     of_source = Rowtime().timestamps_from_source().watermarks_periodic_ascending()
     fields = DataTypes.ROW([DataTypes.FIELD("n", INT), DataTypes.FIELD("s", STRING)])
-    tables.connect(topic(made).start_from_earliest()).with_format(Csv(fields, ";")).with_schema(
+    tables.connect(topic(sink_topic).start_from_earliest()).with_format(
+        Csv(fields, ";")
+    ).with_schema(
         Schema().field("s", STRING).field("ts", "SQL_TIMESTAMP").rowtime(of_source)
     ).create_temporary_table("again")
-    with tables.from_path("again").execute().collect() as found:
+    with tables.from_path("again").execute().collect() as results:
         since = datetime.timedelta(milliseconds=message.timestamp()[1])
         sent = datetime.datetime(1970, 1, 1, 9) + since  # in the session time zone
-        assert tuple(next(found)) == ("a", sent)
+        assert tuple(next(results)) == ("a", sent)
 
 
 def test_custom_connector_descriptor_selects_connector_by_name() -> None:

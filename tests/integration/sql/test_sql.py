@@ -68,7 +68,7 @@ def session(batch: bool) -> TableEnvironment:
     mode = EnvironmentSettings.in_batch_mode() if batch else EnvironmentSettings.in_streaming_mode()
     tables = TableEnvironment.create(mode)
     types = [DataTypes.INT(), DataTypes.INT(), DataTypes.STRING()]
-    fields = [DataTypes.FIELD(*one) for one in zip(COLUMNS, types, strict=True)]
+    fields = [DataTypes.FIELD(*field) for field in zip(COLUMNS, types, strict=True)]
     for name, rows in TABLES.items():
         tables.create_temporary_view(name, tables.from_elements(rows, DataTypes.ROW(fields)))
     return tables
@@ -76,13 +76,13 @@ def session(batch: bool) -> TableEnvironment:
 
 def result(tables: TableEnvironment, query: str) -> Counter[tuple[Any, ...]]:
     """Run a query and return the rows that remain after applying its changelog."""
-    found: Counter[tuple[Any, ...]] = Counter()
+    counts: Counter[tuple[Any, ...]] = Counter()
     with tables.execute_sql(query).collect() as rows:
         for row in rows:
-            gone = row.get_row_kind() in (RowKind.DELETE, RowKind.UPDATE_BEFORE)
-            found[tuple(row)] += -1 if gone else 1
-    assert min(found.values(), default=0) >= 0, "a nonexistent row was retracted"
-    return +found
+            is_retraction = row.get_row_kind() in (RowKind.DELETE, RowKind.UPDATE_BEFORE)
+            counts[tuple(row)] += -1 if is_retraction else 1
+    assert min(counts.values(), default=0) >= 0, "a nonexistent row was retracted"
+    return +counts
 
 
 @pytest.mark.extended(except_every=3)
@@ -135,14 +135,14 @@ def test_except_all_and_intersect_all_respect_duplicates(batch: bool) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 def test_json_aggregates_build_arrays_and_objects(batch: bool) -> None:
-    found = result(
+    actual = result(
         session(batch),
         """SELECT k, JSON_ARRAYAGG(v), JSON_ARRAYAGG(v NULL ON NULL), JSON_OBJECTAGG(KEY s VALUE v),
             JSON_OBJECTAGG(s VALUE v ABSENT ON NULL), JSON_ARRAYAGG(JSON_OBJECT('s' VALUE s))
         FROM (VALUES (1, 2, 'a'), (1, CAST(NULL AS INT), 'b"'), (2, 3, 'a')) AS t(k, v, s)
         GROUP BY k""",
     )
-    assert found == Counter(
+    assert actual == Counter(
         [
             (1, "[2]", "[2,null]", '{"a":2,"b\\"":null}', '{"a":2}', '[{"s":"a"},{"s":"b\\""}]'),
             (2, "[3]", "[3]", '{"a":3}', '{"a":3}', '[{"s":"a"}]'),
@@ -209,7 +209,7 @@ def test_window_tvf_aggregation_over_a_file_source_returns_the_sum_per_window(
             ts TIMESTAMP(3), sensor INT, x BIGINT, WATERMARK FOR ts AS ts - INTERVAL '5' SECOND
         ) WITH ('connector' = 'filesystem', 'path' = '{tmp_path}/readings', 'format' = 'json')""")
     sizes, windows = WINDOWS[kind]
-    found = tables.execute_sql(f"""
+    table_result = tables.execute_sql(f"""
         SELECT sensor, window_start, window_end, SUM(x) FROM
         TABLE({kind}(TABLE readings, DESCRIPTOR(ts), {sizes}))
         GROUP BY sensor, window_start, window_end""")
@@ -224,7 +224,7 @@ def test_window_tvf_aggregation_over_a_file_source_returns_the_sum_per_window(
         for start, end in windows
         for sensor in range(2)
     )
-    assert Counter(map(tuple, found.collect())) == expected
+    assert Counter(map(tuple, table_result.collect())) == expected
 
 
 @pytest.mark.extended(except_every=3)
@@ -253,7 +253,7 @@ def test_windows_across_dst_change_match_in_batch_and_streaming_mode(
     times = [f"2026-03-08 {4 + n // 6:02}:{n % 6}0:00Z" for n in range(36)]
     rows = [{"n": n, "k": n % 2, "ts": time} for n, time in enumerate(times)]
     (tmp_path / "rows").write_text("\n".join(map(json.dumps, rows)))
-    found = []
+    results = []
     for batch in (True, False):
         tables = session(batch)
         tables.get_config().set_local_timezone("America/New_York")
@@ -263,9 +263,9 @@ def test_windows_across_dst_change_match_in_batch_and_streaming_mode(
                 'scan.watermark.emit.strategy' = 'on-event')""")
         tables.execute_sql("""CREATE VIEW w AS SELECT * FROM
             TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR))""")
-        found.append(result(tables, query))
-    assert found[0] == found[1]
-    assert len(found[0]) >= 5
+        results.append(result(tables, query))
+    assert results[0] == results[1]
+    assert len(results[0]) >= 5
 
 
 @pytest.mark.slow
@@ -283,10 +283,10 @@ def test_batch_windows_need_no_watermark() -> None:
         "INTERVAL '1' HOUR)) GROUP BY window_start, window_end",
     ):
         assert {time.hour: total for time, total in result(tables, query)} == expected
-    given = tables.from_path("t")
-    hours = Tumble.over(lit(1).hour).on(given.ts).alias("w")
-    made = given.window(hours).group_by(col("w")).select(col("w").start, given.n.sum)
-    with made.execute().collect() as rows:
+    table = tables.from_path("t")
+    hours = Tumble.over(lit(1).hour).on(table.ts).alias("w")
+    hourly = table.window(hours).group_by(col("w")).select(col("w").start, table.n.sum)
+    with hourly.execute().collect() as rows:
         assert {time.hour: total for time, total in rows} == expected
     tables.execute_sql("SET 'execution.runtime-mode' = 'streaming'")
     with pytest.raises(SqlError, match="windows require a time attribute"):
@@ -338,8 +338,8 @@ def test_table_api_computes_tumbling_and_over_windows() -> None:
     window = Tumble.over(lit(10).seconds).on(col("ts")).alias("w")
     sums = table.window(window).group_by(col("k"), col("w"))
     sums = sums.select(col("k"), col("w").start.alias("at"), col("v").sum.alias("total"))
-    found = {(k, at.second): total for k, at, total in sums.execute().collect()}
-    assert found == {(k, s): sum(range(s + k, s + 10, 2)) for k in (0, 1) for s in (0, 10)}
+    totals = {(k, at.second): total for k, at, total in sums.execute().collect()}
+    assert totals == {(k, s): sum(range(s + k, s + 10, 2)) for k in (0, 1) for s in (0, 10)}
 
     over = Over.partition_by(col("k")).order_by(col("ts")).preceding(UNBOUNDED_RANGE).alias("w")
     running = table.over_window(over).select(col("v"), col("v").sum.over(col("w")))
@@ -358,14 +358,19 @@ def test_session_windows_can_be_grouped_by_other_columns(batch: bool) -> None:
         (rng.choice("abc"), rng.choice("xy"), start + datetime.timedelta(seconds=at))
         for at in sorted(rng.choices(range(0, 3000, 10), k=120))
     ]
-    sessions: dict[str, list[list[Any]]] = {who: [] for who in "abc"}
-    for who, page, ts in clicks:
-        if not sessions[who] or ts > sessions[who][-1][1]:
-            sessions[who].append([ts, ts, []])
-        sessions[who][-1][1] = ts + gap
-        sessions[who][-1][2].append(page)
-    each = [(who, page, *ends) for who in "abc" for *ends, pages in sessions[who] for page in pages]
-    whole = Counter((*ends,) for who in "abc" for *ends, _ in sessions[who])
+    sessions: dict[str, list[list[Any]]] = {visitor: [] for visitor in "abc"}
+    for visitor, page, ts in clicks:
+        if not sessions[visitor] or ts > sessions[visitor][-1][1]:
+            sessions[visitor].append([ts, ts, []])
+        sessions[visitor][-1][1] = ts + gap
+        sessions[visitor][-1][2].append(page)
+    each = [
+        (visitor, page, *ends)
+        for visitor in "abc"
+        for *ends, pages in sessions[visitor]
+        for page in pages
+    ]
+    whole = Counter((*ends,) for visitor in "abc" for *ends, _ in sessions[visitor])
     assert max(whole.values()) > 1 and len({end for _, end in whole}) < len(whole)
 
     mode = EnvironmentSettings.in_batch_mode() if batch else EnvironmentSettings.in_streaming_mode()
@@ -421,23 +426,23 @@ def test_jdbc_lookup_join_returns_the_same_rows_with_and_without_a_cache(
     tables.execute_sql("""
         CREATE TABLE orders (id INT, p AS PROCTIME()) WITH ('connector' = 'datagen',
             'fields.id.kind' = 'sequence', 'fields.id.start' = '1', 'fields.id.end' = '3000')""")
-    known = {id for id, _, city in customers if city == "a"}
+    matching_ids = {id for id, _, city in customers if city == "a"}
     expected = Counter([(id, name) for id, name, city in customers if city == "a" and id])
-    expected += Counter([(id, None) for id in range(1, 3001) if id not in known])
+    expected += Counter([(id, None) for id in range(1, 3001) if id not in matching_ids])
     for cache in ("NONE", "PARTIAL"):
         tables.execute_sql("DROP TABLE IF EXISTS customers")
         tables.execute_sql(f"""
             CREATE TABLE customers (id INT, name STRING, city STRING) WITH (
                 'connector' = 'jdbc', 'url' = 'jdbc:sqlite:{tmp_path}/shop.db',
                 'table-name' = 'customers', 'lookup.cache' = '{cache}')""")
-        found = tables.execute_sql("""
+        rows = tables.execute_sql("""
             SELECT /*+ LOOKUP('table' = 'c', 'retry-predicate' = 'lookup_miss',
                 'retry-strategy' = 'fixed_delay', 'fixed-delay' = '1 ms', 'max-attempts' = '1') */
                 o.id, c.name
             FROM orders AS o
             LEFT JOIN customers FOR SYSTEM_TIME AS OF o.p AS c ON o.id = c.id AND c.city = 'a'
             """).collect()
-        assert Counter(map(tuple, found)) == expected
+        assert Counter(map(tuple, rows)) == expected
 
 
 @pytest.mark.slow
@@ -465,7 +470,7 @@ def test_upsert_sink_keeps_latest_row_when_join_key_changes(
         (SELECT *, ROW_NUMBER() OVER (PARTITION BY id ORDER BY p DESC) AS place FROM orders) AS o
         JOIN (VALUES {customers}) AS c(id, name) ON o.customer = c.id WHERE place = 1""").wait()
     latest = {order: (f"c{customer}", n) for order, customer, n in changes}
-    assert {one: rest for one, *rest in database.execute("SELECT * FROM made")} == {
+    assert {key: rest for key, *rest in database.execute("SELECT * FROM made")} == {
         order: [*rest] for order, rest in latest.items()
     }
 
@@ -492,8 +497,8 @@ def test_temporal_join_with_a_versioned_view_uses_the_version_valid_at_event_tim
         CREATE VIEW versions AS SELECT currency, rate, ts FROM (SELECT *, ROW_NUMBER() OVER
             (PARTITION BY currency ORDER BY ts DESC) AS n FROM rates) WHERE n = 1""")
     join = "FROM orders AS o LEFT JOIN versions FOR SYSTEM_TIME AS OF o.ts AS v ON"
-    found = tables.execute_sql(f"SELECT o.id, v.rate {join} o.currency = v.currency").collect()
-    assert sorted(map(tuple, found)) == [(1, 1), (2, 3), (3, 2), (4, None)]
+    rows = tables.execute_sql(f"SELECT o.id, v.rate {join} o.currency = v.currency").collect()
+    assert sorted(map(tuple, rows)) == [(1, 1), (2, 3), (3, 2), (4, None)]
     high = f"SELECT o.id, v.rate {join} o.currency = v.currency AND o.id + 1 = v.rate AND o.id < 9"
     assert result(tables, high) == Counter([(1, None), (2, 3), (3, None), (4, None)])
     with pytest.raises(SqlError, match="key of the versioned table: currency"):
@@ -547,8 +552,8 @@ def test_sql_can_call_scalar_udfs_table_udfs_aggregate_udfs_and_pandas_udfs() ->
     tables.create_temporary_function("share", share)
     lines = tables.from_elements([(1, 4.0, "to be or"), (2, 6.0, "not to be")], ["n", "x", "line"])
     tables.create_temporary_view("notes", lines)
-    found = tables.sql_query("SELECT n, tax(x) + share(x + 1) FROM notes").execute().collect()
-    assert {tuple(row) for row in found} == {(1, 2.5), (2, 3.7)}
+    rows = tables.sql_query("SELECT n, tax(x) + share(x + 1) FROM notes").execute().collect()
+    assert {tuple(row) for row in rows} == {(1, 2.5), (2, 3.7)}
     words_of = "SELECT w, size FROM notes, LATERAL TABLE(words(line)) AS t(w, size) WHERE size > 2"
     assert [tuple(row) for row in tables.sql_query(words_of).execute().collect()] == [("not", 3)]
     ((longest,),) = tables.sql_query("SELECT longest(line) FROM notes").execute().collect()
@@ -581,8 +586,8 @@ def test_table_map_and_flat_aggregate_pass_whole_rows_to_udfs() -> None:
     def swapped(row: Row) -> Row:
         return Row(row.n, len(row.k))
 
-    def rows(made: Any) -> set[tuple[Any, ...]]:
-        return {tuple(one) for one in made.execute().collect()}
+    def rows(table: Any) -> set[tuple[Any, ...]]:
+        return {tuple(row) for row in table.execute().collect()}
 
     assert rows(table.map(swapped)) == {(1, 1), (3, 1), (2, 1), (5, 1)}
     top = udtaf(Top2(), result_type=DataTypes.ROW(fields))
@@ -621,10 +626,10 @@ def test_job_mixes_table_and_datastream_apis() -> None:
     counts = tables.sql_query("SELECT word, SUM(n) AS n FROM words GROUP BY word")
     changes = tables.to_changelog_stream(counts)
     kinds = changes.map(lambda row: f"{row.get_row_kind().short_string} {row.word} {row.n}")
-    found = Counter(kinds.execute_and_collect())
-    assert found == Counter(["+I a 1", "+I b 1", "-U a 1", "+U a 2"]) or found == Counter(
-        ["+I a 2", "+I b 1"]
-    )
+    change_counts = Counter(kinds.execute_and_collect())
+    assert change_counts == Counter(
+        ["+I a 1", "+I b 1", "-U a 1", "+U a 2"]
+    ) or change_counts == Counter(["+I a 2", "+I b 1"])
 
 
 def counted(
@@ -672,8 +677,8 @@ def test_query_restores_from_savepoint(tmp_path: Path, request: pytest.FixtureRe
         tables.execute_sql(insert.replace("SUM(n)", "MAX(n)")).wait()
     tables, insert = counted(tmp_path, savepoint, parallelism=1)
     tables.execute_sql(insert).wait()
-    found = database.execute("SELECT k, n, total FROM counts ORDER BY k").fetchall()
-    assert found == [
+    rows = database.execute("SELECT k, n, total FROM counts ORDER BY k").fetchall()
+    assert rows == [
         (k, len(numbers), sum(numbers))
         for k in range(3)
         for numbers in [[n for n in range(1, 4001) if n % 3 == k]]
@@ -699,7 +704,7 @@ def test_flow_sql_runs_and_stops_jobs_on_cluster(
     query = "SELECT a, COUNT(*) AS n FROM (VALUES (1), (2), (1)) AS t(a) GROUP BY a"
     rows = [json.loads(line) for line in flow("sql", "--json", "-e", query).splitlines()]
     assert {"a": 1, "n": 2} in rows or {"op": "+U", "a": 1, "n": 2} in rows
-    said = flow(
+    output = flow(
         "sql",
         *("-e", "SET 'execution.checkpointing.interval' = '1 s'"),
         *("-e", "CREATE TABLE numbers (n INT) WITH ('connector' = 'datagen')"),
@@ -707,29 +712,29 @@ def test_flow_sql_runs_and_stops_jobs_on_cluster(
         *("-e", "SELECT n FROM numbers LIMIT 2"),
         *("-e", "INSERT INTO nothing SELECT n FROM numbers"),
     )
-    (job,) = re.findall("Job ID: ([0-9a-f]{32})", said)
-    assert "2 rows in set" in said
+    (job,) = re.findall("Job ID: ([0-9a-f]{32})", output)
+    assert "2 rows in set" in output
     assert job in flow("list")
     assert re.search(f"{job} .*RUNNING", flow("sql", "-e", "SHOW JOBS"))
     directory = f"SET 'execution.checkpointing.savepoint-dir' = '{tmp_path}'"
-    said = flow("sql", "-e", directory, "-e", f"STOP JOB '{job}' WITH SAVEPOINT WITH DRAIN")
-    assert str(next(tmp_path.iterdir())) in said
+    output = flow("sql", "-e", directory, "-e", f"STOP JOB '{job}' WITH SAVEPOINT WITH DRAIN")
+    assert str(next(tmp_path.iterdir())) in output
     assert job not in flow("list")
 
 
 @pytest.mark.slow
 def test_match_recognize_results_match_flink(tmp_path: Path) -> None:
     """The expected results were recorded with Flink 1.20.5."""
-    known = json.loads((Path(__file__).parent / "flinks_matches.json").read_text())
-    (tmp_path / "rows.csv").write_text("\n".join(known["rows"]))
+    reference = json.loads((Path(__file__).parent / "flinks_matches.json").read_text())
+    (tmp_path / "rows.csv").write_text("\n".join(reference["rows"]))
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     tables.execute_sql(
         "CREATE TABLE t (s STRING, price INT, tax INT, ts TIMESTAMP(3), "
         "WATERMARK FOR ts AS ts - INTERVAL '1' SECOND) WITH ('connector' = 'filesystem', "
         f"'path' = '{tmp_path}/rows.csv', 'format' = 'csv')"
     )
-    for name, pattern in known["patterns"].items():
+    for name, pattern in reference["patterns"].items():
         query = f"SELECT * FROM t MATCH_RECOGNIZE ({pattern['query']})"
         with tables.execute_sql(query).collect() as rows:
-            found = sorted(str([str(value) for value in row]) for row in rows)
-        assert found == pattern["rows"], name
+            actual = sorted(str([str(value) for value in row]) for row in rows)
+        assert actual == pattern["rows"], name

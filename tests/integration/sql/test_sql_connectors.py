@@ -35,8 +35,8 @@ def session(**options: str) -> TableEnvironment:
 def rows_left(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
     """Run a query and return the sorted rows that remain after applying its changelog."""
     rows: list[tuple[Any, ...]] = []
-    with tables.execute_sql(query).collect() as found:
-        for row in found:
+    with tables.execute_sql(query).collect() as results:
+        for row in results:
             if row.get_row_kind() in (RowKind.INSERT, RowKind.UPDATE_AFTER):
                 rows.append(tuple(row))
             else:
@@ -73,8 +73,8 @@ def test_window_query_on_a_kafka_table_can_use_key_and_metadata_columns(kafka: K
         INSERT INTO sums SELECT sensor, window_start, SUM(x), MAX(place)
         FROM TABLE(TUMBLE(TABLE readings, DESCRIPTOR(`at`), INTERVAL '20' SECOND))
         GROUP BY sensor, window_start, window_end""").wait()
-    found = sorted([json.loads(one.value()) for one in kafka.read(sums)], key=str)
-    assert found == [
+    records = sorted([json.loads(message.value()) for message in kafka.read(sums)], key=str)
+    assert records == [
         {
             "sensor": "sensor",
             "start_": f"2026-01-01 00:00:{start:02}",
@@ -122,7 +122,7 @@ def test_upsert_kafka_keeps_the_latest_row_of_each_key(kafka: KafkaServer, rows:
             'sink.buffer-flush.max-rows' = '{rows}', 'sink.buffer-flush.interval' = '{rows} s',
             'scan.bounded.mode' = 'latest-offset')""")
     tables.execute_sql(f"INSERT INTO counts {CHANGES}").wait()
-    messages = [(json.loads(one.key()), one.value()) for one in kafka.read(topic)]
+    messages = [(json.loads(message.key()), message.value()) for message in kafka.read(topic)]
     assert len(messages) == (3 if rows else 8), (
         "expected every change, or only the last change per key if buffered"
     )
@@ -172,8 +172,8 @@ def test_jdbc_sink_inserts_updates_and_deletes_rows(database: DatabaseServer) ->
     tables.execute_sql(f"INSERT INTO counts {CHANGES}").wait()
     assert database.query(f"SELECT k, n, last_v FROM {name} ORDER BY k") == [(1, 1, 10), (2, 2, 21)]
     tables.get_config().set("execution.runtime-mode", "BATCH")
-    found = tables.execute_sql("SELECT k, last_v FROM counts ORDER BY k DESC").collect()
-    assert list(map(tuple, found)) == [(2, 21), (1, 10)]
+    rows = tables.execute_sql("SELECT k, last_v FROM counts ORDER BY k DESC").collect()
+    assert list(map(tuple, rows)) == [(2, 21), (1, 10)]
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ def test_batch_mode_writes_final_rows_only(kafka: KafkaServer) -> None:
             'connector' = 'kafka', 'topic' = '{topic}', 'format' = 'csv',
             'properties.bootstrap.servers' = '{kafka.address}')""")
     tables.execute_sql(f"INSERT INTO counts {CHANGES}").wait()
-    assert sorted([one.value() for one in kafka.read(topic)]) == [b"1,1,10", b"2,2,21"]
+    assert sorted([message.value() for message in kafka.read(topic)]) == [b"1,1,10", b"2,2,21"]
 
 
 EVERY_TYPE = """
@@ -260,7 +260,7 @@ def test_jdbc_catalog_exposes_database_tables(database: DatabaseServer) -> None:
         "good": "BOOLEAN",
         "data": "BYTEA" if is_postgresql else "BLOB",
     }
-    name = database.new_table(", ".join([f"{one} {kind}" for one, kind in columns.items()]))
+    name = database.new_table(", ".join([f"{column} {kind}" for column, kind in columns.items()]))
     tables = session()
     tables.execute_sql(f"""CREATE CATALOG server WITH ('type' = 'jdbc',
         'base-url' = '{database.url.removesuffix("/flow")}', 'default-database' = 'flow',
@@ -269,7 +269,7 @@ def test_jdbc_catalog_exposes_database_tables(database: DatabaseServer) -> None:
     assert (f"public.{name}" if is_postgresql else name) in tables.list_tables()
     assert "flow" in tables.list_databases()
     schema = tables.from_path(name).get_schema()
-    assert [str(one) for one in schema.get_field_data_types()] == [
+    assert [str(data_type) for data_type in schema.get_field_data_types()] == [
         "INT NOT NULL",
         "BIGINT NOT NULL",
         "DECIMAL(8, 2)",
@@ -287,8 +287,8 @@ def test_jdbc_catalog_exposes_database_tables(database: DatabaseServer) -> None:
     )
     tables.execute_sql(f"INSERT INTO {name} VALUES ({values})").wait()
     tables.use_catalog("default_catalog")
-    found = rows_left(tables, f"SELECT * FROM server.flow.{name}")
-    assert found == rows_left(tables, f"SELECT {values}")
+    actual = rows_left(tables, f"SELECT * FROM server.flow.{name}")
+    assert actual == rows_left(tables, f"SELECT {values}")
     for statement in (
         "CREATE TABLE server.flow.t (a INT) WITH ('connector' = 'print')",
         "CREATE DATABASE server.mine",

@@ -29,14 +29,14 @@ QUERIES = {
 
 def table(kafka: KafkaServer, topic: str, *options: str) -> str:
     """Return the DDL of a Kafka table whose watermark is updated after every row."""
-    given = [
+    properties = [
         "'connector' = 'kafka', 'format' = 'json', 'scan.startup.mode' = 'earliest-offset'",
         f"'topic' = '{topic}', 'properties.bootstrap.servers' = '{kafka.address}'",
         "'scan.watermark.emit.strategy' = 'on-event'",
         *options,
     ]
     return f"""CREATE TABLE t (k INT, id BIGINT, ms BIGINT, ts AS TO_TIMESTAMP_LTZ(ms, 3),
-        WATERMARK FOR ts AS ts - INTERVAL '10' SECOND) WITH ({", ".join(given)})"""
+        WATERMARK FOR ts AS ts - INTERVAL '10' SECOND) WITH ({", ".join(properties)})"""
 
 
 def write(kafka: KafkaServer, topic: str, partition: int, seconds: range) -> None:

@@ -83,12 +83,12 @@ class Gateway:
     def rows(self, statement: str) -> list[list[Any]]:
         """Execute a statement and return the rows of all result pages."""
         uri = f"{self.begin(statement)}/result/0"
-        found: list[list[Any]] = []
+        rows: list[list[Any]] = []
         while uri:
             page = self.ask("GET", uri)
-            found += [row["fields"] for row in page["results"]["data"]]
+            rows += [row["fields"] for row in page["results"]["data"]]
             uri = page.get("nextResultUri", "").removeprefix("/v2")
-        return found
+        return rows
 
     def jobs(self) -> dict[str, str]:
         """Return the state of each job in the cluster, by job ID."""
@@ -198,7 +198,7 @@ def test_flink_jdbc_driver_runs_queries(gateway: Gateway) -> None:
     assert ran.returncode == 0, ran.stderr
     result, done, names, row, *rest = ran.stdout.splitlines()
     assert (result.split()[0], done) == ("result", "OK")
-    assert [one.split()[0] for one in names.split("\t")] == [
+    assert [column.split()[0] for column in names.split("\t")] == [
         "n",
         "d",
         "t",
@@ -215,10 +215,10 @@ def test_flink_jdbc_driver_runs_queries(gateway: Gateway) -> None:
 def python_for_dbt() -> str | None:
     """Find Python 3.10 or older for dbt 1.3, which dbt-flink-adapter requires."""
     named = [shutil.which(f"python3.{minor}") for minor in (10, 9, 8)]
-    kept = Path.home().glob(".pyenv/versions/3.10.*/bin/python")
+    interpreters = Path.home().glob(".pyenv/versions/3.10.*/bin/python")
     runs = (
         path
-        for path in (*filter(None, named), *map(str, kept))
+        for path in (*filter(None, named), *map(str, interpreters))
         if subprocess.run([path, "-c", "import venv, ensurepip"], capture_output=True).returncode
         == 0
     )
@@ -298,7 +298,7 @@ def test_gateway_hides_secrets(gateway: Gateway) -> None:
     with caught.value as response:
         assert b"hunter2" not in response.read()
     statements = ("SET", "SHOW CREATE TABLE private", "SHOW CREATE VIEW hinted")
-    for shown in (session, *map(gateway.rows, statements)):
-        assert "password" in str(shown)
-        assert "hunter2" not in str(shown)
+    for result in (session, *map(gateway.rows, statements)):
+        assert "password" in str(result)
+        assert "hunter2" not in str(result)
     gateway.rows("RESET 'security.ssl.rest.keystore-password'")

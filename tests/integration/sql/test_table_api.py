@@ -92,9 +92,9 @@ def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvir
             yield values.a, part
 
     parts = table.flat_map(split).alias("a", "c")
-    beside = parts.left_outer_join_lateral(split.alias("d", "e"))
-    assert rows(beside)[0] == Row(1, "u", 1, "u")
-    assert len(rows(beside)) == 6
+    joined = parts.left_outer_join_lateral(split.alias("d", "e"))
+    assert rows(joined)[0] == Row(1, "u", 1, "u")
+    assert len(rows(joined)) == 6
 
 
 @pytest.mark.extended(after=1)
@@ -110,20 +110,20 @@ def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
         assert frame.a.dtype == "int32"
         return pd.concat([frame.a, frame.c + frame.d], axis=1)
 
-    found = table.map(udf(sums, result_type=PAIR, func_type="pandas"))
-    found = found.map(udf(lambda frame: frame * 2, result_type=PAIR, func_type="pandas"))
-    assert rows(found) == [Row(2, 10), Row(4, 8)]
+    mapped = table.map(udf(sums, result_type=PAIR, func_type="pandas"))
+    mapped = mapped.map(udf(lambda frame: frame * 2, result_type=PAIR, func_type="pandas"))
+    assert rows(mapped) == [Row(2, 10), Row(4, 8)]
 
 
 @pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironment) -> None:
     tokyo, moment = ZoneInfo("Asia/Tokyo"), DataTypes.TIMESTAMP_LTZ(3)
-    given = datetime.datetime(2026, 1, 1, 23, tzinfo=tokyo)
+    tokyo_time = datetime.datetime(2026, 1, 1, 23, tzinfo=tokyo)
 
     def later(at: datetime.datetime, inside: Row) -> datetime.datetime:
-        assert (at, at.tzinfo) == (given, tokyo)
-        assert inside.times == [given]
+        assert (at, at.tzinfo) == (tokyo_time, tokyo)
+        assert inside.times == [tokyo_time]
         return at + datetime.timedelta(hours=1)
 
     def later_of_many(times: pd.Series[Any]) -> pd.Series[Any]:
@@ -135,7 +135,7 @@ def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironmen
             return []
 
         def accumulate(self, accumulator: list[Any], *args: Any) -> None:
-            assert args == (given,)
+            assert args == (tokyo_time,)
             accumulator.append(args[0])
 
         def get_value(self, accumulator: list[Any]) -> Any:
@@ -143,7 +143,7 @@ def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironmen
 
     @udtf(result_types=[moment])
     def twice(at: datetime.datetime) -> Any:
-        assert at == given
+        assert at == tokyo_time
         yield at
         yield at
 
@@ -153,16 +153,16 @@ def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironmen
             "SELECT at, ROW(ARRAY[at]) AS r "
             "FROM (VALUES (TO_TIMESTAMP_LTZ(1767276000000, 3))) AS t(at)"
         ).select(col("at"), col("r").cast(row_of(times=DataTypes.ARRAY(moment))).alias("r"))
-        one = udf(later, result_type=moment)(table.at, table.r)
+        single = udf(later, result_type=moment)(table.at, table.r)
         many = udf(later_of_many, result_type=moment, func_type="pandas")(table.at)
-        made = table.select(one.cast(STRING), many.cast(STRING))
+        selected = table.select(single.cast(STRING), many.cast(STRING))
         last = table.select(udaf(Last(), result_type=moment)(table.at).cast(STRING))
-        beside = table.join_lateral(twice(table.at).alias("x")).select(col("x").cast(STRING))
-        found = rows(made), rows(last), rows(beside)
+        joined = table.join_lateral(twice(table.at).alias("x")).select(col("x").cast(STRING))
+        actual = rows(selected), rows(last), rows(joined)
     finally:
         tables.get_config().set_local_timezone("UTC")
     midnight, eleven = "2026-01-02 00:00:00.000", "2026-01-01 23:00:00.000"
-    assert found == ([Row(midnight, midnight)], [Row(eleven)], [Row(eleven)] * 2)
+    assert actual == ([Row(midnight, midnight)], [Row(eleven)], [Row(eleven)] * 2)
 
 
 @pytest.mark.extended(after=1)
@@ -205,8 +205,8 @@ def test_table_aggregations_accept_row_based_and_pandas_aggregate_functions(
         func_type="pandas",
     )
     table = batch.from_elements(READINGS, ["a", "b", "c"])
-    found = table.select(table.a, table.b).group_by(table.a).aggregate(mean).select(col("*"))
-    assert rows(found) == [Row(1, 3.5, 1), Row(2, 1.0, 2)]
+    result = table.select(table.a, table.b).group_by(table.a).aggregate(mean).select(col("*"))
+    assert rows(result) == [Row(1, 3.5, 1), Row(2, 1.0, 2)]
 
     class Largest(AggregateFunction):
         def create_accumulator(self) -> list[int]:
@@ -221,8 +221,8 @@ def test_table_aggregations_accept_row_based_and_pandas_aggregate_functions(
     largest = udaf(Largest(), result_type=INT, func_type="pandas")
     batch.create_temporary_function("largest", largest)
     over = "largest(a, b) OVER (PARTITION BY a ORDER BY b ROWS 1 PRECEDING)"
-    found = batch.sql_query(f"SELECT b, {over} FROM {table}")
-    assert rows(found) == [Row(1, 3), Row(2, 3), Row(5, 6)]
+    result = batch.sql_query(f"SELECT b, {over} FROM {table}")
+    assert rows(result) == [Row(1, 3), Row(2, 3), Row(5, 6)]
 
     class Count(AggregateFunction):
         def create_accumulator(self) -> Row:
@@ -266,8 +266,8 @@ def test_aggregate_function_that_declares_its_result_type_needs_no_udaf_wrapper(
 
     tables.create_temporary_function("longest", Longest())
     table = tables.from_elements(READINGS, ["a", "b", "c"])
-    found = tables.sql_query(f"SELECT longest(c) FROM {table}").to_pandas()
-    assert found.iloc[-1, 0] == "u,v,w"
+    frame = tables.sql_query(f"SELECT longest(c) FROM {table}").to_pandas()
+    assert frame.iloc[-1, 0] == "u,v,w"
 
 
 @pytest.mark.slow
@@ -313,32 +313,32 @@ def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
         money=DataTypes.DECIMAL(38, 18),
     )
     noon, day = datetime.time(12, 0, 0, 123000), datetime.datetime(2018, 3, 11, 3, 0, 0, 123000)
-    made: list[Callable[..., Any]] = [Row, lambda a, b: Row(a=a, b=b), lambda *one: one]
-    for make in made:
-        given = (1, 1.1, bytearray(b"ab"), noon, day, [make("x", True)], {1: make("y", None)})
-        table = tables.from_elements([(*given, Decimal("1.0599999999999999999"))], kinds)
-        (found,) = rows(table)
-        assert list(found)[:5] == list(given)[:5]
-        assert list(found)[5:7] == [[Row("x", True)], {1: Row("y", None)}]
-        assert found[7] == Decimal("1.060000000000000000")
+    factories: list[Callable[..., Any]] = [Row, lambda a, b: Row(a=a, b=b), lambda *values: values]
+    for make in factories:
+        values = (1, 1.1, bytearray(b"ab"), noon, day, [make("x", True)], {1: make("y", None)})
+        table = tables.from_elements([(*values, Decimal("1.0599999999999999999"))], kinds)
+        (actual,) = rows(table)
+        assert list(actual)[:5] == list(values)[:5]
+        assert list(actual)[5:7] == [[Row("x", True)], {1: Row("y", None)}]
+        assert actual[7] == Decimal("1.060000000000000000")
         with pytest.raises(TypeError, match="BOOLEAN|Boolean|bool"):
-            tables.from_elements([(*given[:5], [make("x", "y")], {}, None)], kinds)
+            tables.from_elements([(*values[:5], [make("x", "y")], {}, None)], kinds)
 
 
 @pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_from_elements_reads_naive_datetimes_in_session_time_zone(tables: TableEnvironment) -> None:
     noon = datetime.datetime(2026, 1, 1, 12)
-    given = [(noon,), (noon.replace(tzinfo=datetime.UTC),), (None,)]
+    elements = [(noon,), (noon.replace(tzinfo=datetime.UTC),), (None,)]
     tables.get_config().set_local_timezone("Asia/Tokyo")
     try:
-        table = tables.from_elements(given, row_of(at=DataTypes.TIMESTAMP_LTZ(3)))
+        table = tables.from_elements(elements, row_of(at=DataTypes.TIMESTAMP_LTZ(3)))
         tables.create_temporary_view("moments", table)
-        found = rows(tables.sql_query("SELECT CAST(at AS STRING) FROM moments"))
+        actual = rows(tables.sql_query("SELECT CAST(at AS STRING) FROM moments"))
     finally:
         tables.get_config().set_local_timezone("UTC")
         tables.drop_temporary_view("moments")
-    assert found == [Row("2026-01-01 12:00:00.000"), Row("2026-01-01 21:00:00.000"), Row(None)]
+    assert actual == [Row("2026-01-01 12:00:00.000"), Row("2026-01-01 21:00:00.000"), Row(None)]
 
 
 def test_from_elements_accepts_row_expressions(tables: TableEnvironment) -> None:
@@ -352,7 +352,7 @@ def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     frame = pd.DataFrame({"a": [1, 2], "b": ["x", None], "c": [0.5, float("nan")]})
     frame["a"] = frame["a"].astype("int8")
     table = tables.from_pandas(frame)
-    assert [str(one) for one in table.get_schema().get_field_data_types()][:2] == [
+    assert [str(data_type) for data_type in table.get_schema().get_field_data_types()][:2] == [
         "TINYINT",
         "STRING",
     ]
@@ -444,7 +444,7 @@ def test_from_changelog_stream_exposes_timestamp_as_metadata_column(
     env = streams._env
     kinds = Types.ROW([Types.LONG(), Types.STRING()])
     times = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(First())
-    given = env.from_collection([(1, "a"), (100, "b")], kinds).assign_timestamps_and_watermarks(
+    stream = env.from_collection([(1, "a"), (100, "b")], kinds).assign_timestamps_and_watermarks(
         times
     )
     # Undeclared columns are derived from the stream. Expressions can be SQL strings.
@@ -454,7 +454,7 @@ def test_from_changelog_stream_exposes_timestamp_as_metadata_column(
         .column_by_expression("large", str(col("f1").upper_case))
         .watermark("at", str(source_watermark()))
     )
-    table = streams.from_changelog_stream(given, schema.build())
+    table = streams.from_changelog_stream(stream, schema.build())
     sink = CollectSink()
     streams.to_changelog_stream(table.select(col("large"), col("at"), col("f0"))).sink_to(sink)
     env.execute()
@@ -480,8 +480,8 @@ def test_to_changelog_stream_writes_rowtime_metadata_as_timestamp(
     target = Schema.new_builder().column("n", INT)
     target.column_by_metadata("time", DataTypes.TIMESTAMP_LTZ(3), "rowtime")
     changes = streams.to_changelog_stream(table, target.build())
-    with changes.process(Timestamp()).execute_and_collect() as found:
-        assert list(found) == ["(7, Row(n=1))"]
+    with changes.process(Timestamp()).execute_and_collect() as results:
+        assert list(results) == ["(7, Row(n=1))"]
     with pytest.raises(SqlError, match="'time' cannot be metadata of a stream"):
         streams.to_changelog_stream(streams.from_path("instants"), target.build())
 
@@ -492,8 +492,8 @@ def test_retract_stream_rows_have_field_names(streams: StreamTableEnvironment) -
     pairs = streams.to_retract_stream(counts, Types.ROW([Types.LONG(), Types.STRING()]))
     with pairs.map(
         lambda pair: f"{pair[0]} {pair[1].f0} {pair[1].f1}"
-    ).execute_and_collect() as found:
-        assert list(found)[-1] == "True 2 a"
+    ).execute_and_collect() as results:
+        assert list(results)[-1] == "True 2 a"
 
 
 @pytest.mark.slow
@@ -512,7 +512,7 @@ def test_retract_and_append_streams_cast_numbers_to_the_declared_types(
 
 
 def test_upsert_stream_is_normalized_to_full_changelog(streams: StreamTableEnvironment) -> None:
-    given = streams._env.from_collection(
+    stream = streams._env.from_collection(
         [
             Row.of_kind(RowKind.INSERT, "pump", 4),
             Row.of_kind(RowKind.UPDATE_AFTER, "pump", 9),
@@ -521,7 +521,7 @@ def test_upsert_stream_is_normalized_to_full_changelog(streams: StreamTableEnvir
         Types.ROW([Types.STRING(), Types.INT()]),
     )
     schema = Schema.new_builder().primary_key("f0").build()
-    table = streams.from_changelog_stream(given, schema, ChangelogMode.upsert())
+    table = streams.from_changelog_stream(stream, schema, ChangelogMode.upsert())
     with table.execute().collect() as rows:
         assert [(row.get_row_kind(), *row) for row in rows] == [
             (RowKind.INSERT, "pump", 4),
@@ -547,18 +547,18 @@ def test_pyflink_1_13_batch_program_runs(capfd: pytest.CaptureFixture[str]) -> N
 @pytest.mark.slow(after=1)
 def test_nested_row_fields_are_accessible_as_attributes(tables: TableEnvironment) -> None:
     place = row_of(name=STRING, at=row_of(lat=DataTypes.DOUBLE()))
-    given = tables.from_elements([(("Berlin", (52.5,)),)], row_of(place=place))
-    columns = given.select(given.place.name, col("place").get("at").lat.round(0))
+    table = tables.from_elements([(("Berlin", (52.5,)),)], row_of(place=place))
+    columns = table.select(table.place.name, col("place").get("at").lat.round(0))
     with columns.execute().collect() as rows:
-        assert [list(one) for one in rows] == [["Berlin", 53.0]]
+        assert [list(row) for row in rows] == [["Berlin", 53.0]]
 
 
 @pytest.mark.slow(after=1)
 def test_collect_aggregate_function_returns_a_multiset_of_the_non_null_values(
     tables: TableEnvironment,
 ) -> None:
-    given = tables.from_elements([("a", 1), ("a", 1), ("a", None), ("a", 3)], ["k", "n"])
-    counts = given.group_by(col("k")).select(col("n").collect.alias("c"))
+    table = tables.from_elements([("a", 1), ("a", 1), ("a", None), ("a", 3)], ["k", "n"])
+    counts = table.group_by(col("k")).select(col("n").collect.alias("c"))
     with counts.select(col("c"), col("c").cast(STRING)).execute().collect() as rows:
         *_, last = rows
     assert list(last) == [{1: 2, 3: 1}, "{1=2, 3=1}"]

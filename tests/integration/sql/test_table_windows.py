@@ -71,11 +71,11 @@ def test_tumbling_and_sliding_count_windows_sum_the_expected_rows_per_key(
 ) -> None:
     table = readings(tmp_path, batch, parallelism)
     window = Tumble.over(row_interval(2)).on(col(time)).alias("w")
-    found = table.window(window).group_by(table.k, col("w")).select(table.k, table.v.sum)
-    assert rows(found) == [(key, one) for key, sums in pairs.items() for one in sums]
+    result = table.window(window).group_by(table.k, col("w")).select(table.k, table.v.sum)
+    assert rows(result) == [(key, total) for key, sums in pairs.items() for total in sums]
     sliding = Slide.over(row_interval(3)).every(row_interval(2)).on(col(time)).alias("w")
-    found = table.window(sliding).group_by(table.k, col("w")).select(table.k, total(table.v))
-    assert rows(found) == [(key, one) for key, sums in triples.items() for one in sums]
+    result = table.window(sliding).group_by(table.k, col("w")).select(table.k, total(table.v))
+    assert rows(result) == [(key, total) for key, sums in triples.items() for total in sums]
 
 
 @pytest.mark.extended(after=1)
@@ -90,7 +90,7 @@ def test_batch_windows_accept_any_time_column(tmp_path: Path, parallelism: int) 
     assert sums(Tumble.over(lit(2).seconds).on(table.t)) == [(1, 1), (1, 6), (1, 8), (1, 16)]
     assert sums(Session.with_gap(lit(1).seconds).on(table.t)) == [(1, 15), (1, 16)]
     sliding = Slide.over(lit(2).seconds).every(lit(1).seconds).on(table.t)
-    assert sums(sliding) == [(1, one) for one in (1, 3, 6, 8, 12, 16, 16)]
+    assert sums(sliding) == [(1, total) for total in (1, 3, 6, 8, 12, 16, 16)]
 
 
 def test_window_sizes_accept_legacy_string_syntax() -> None:
@@ -110,9 +110,9 @@ def test_window_rowtime_can_be_selected_with_pandas_aggregate(tmp_path: Path) ->
     table = readings(tmp_path, True, 1)
     count = udaf(lambda frame: len(frame), result_type="BIGINT", func_type="pandas")
     window = Tumble.over(lit(5).seconds).on(table.t).alias("w")
-    found = table.window(window).group_by(col("w")).aggregate(count.alias("n"))
-    told = [(row[0].second, row[1]) for row in rows(found.select(col("w").rowtime, col("n")))]
-    assert told == [(4, 9), (9, 2)]
+    result = table.window(window).group_by(col("w")).aggregate(count.alias("n"))
+    counts = [(row[0].second, row[1]) for row in rows(result.select(col("w").rowtime, col("n")))]
+    assert counts == [(4, 9), (9, 2)]
 
 
 def test_count_windows_require_processing_time_in_streaming_mode(tmp_path: Path) -> None:

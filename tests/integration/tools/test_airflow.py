@@ -84,10 +84,10 @@ def test_airflow_dag_can_use_the_flowyarn_operators_and_sensor(
         return ran.stdout
 
     run("-m", "airflow", "db", "migrate")
-    told = run("shop.py")
-    states = dict(line[5:].split(": ") for line in told.splitlines() if line.startswith("task "))
+    output = run("shop.py")
+    states = dict(line[5:].split(": ") for line in output.splitlines() if line.startswith("task "))
     expected = {"good": "success", "seen": "success", "applied": "success", "bad": "failed"}
-    assert states == expected, told[-5000:]
-    assert "deadline of seen: 1 h" in told
+    assert states == expected, output[-5000:]
+    assert "deadline of seen: 1 h" in output
     # The task log contains the traceback of the user code.
-    assert "in <lambda>" in told and "ZeroDivisionError" in told
+    assert "in <lambda>" in output and "ZeroDivisionError" in output

@@ -36,7 +36,9 @@ env.execute()
 
 
 def lines_in(directory: Path) -> list[str]:
-    files = [one for one in directory.rglob("*") if one.is_file() and not one.name.startswith(".")]
+    files = [
+        path for path in directory.rglob("*") if path.is_file() and not path.name.startswith(".")
+    ]
     return [line for file in files for line in file.read_text().splitlines()]
 
 
@@ -60,8 +62,8 @@ def test_successful_and_failed_upgrades_lose_no_records(
     def apply(*options: str, text_of: str) -> tuple[int, str]:
         (jobs / "versions.py").write_text(f"def text_of(n): return {text_of}\n")
         code = flow(["apply", "-m", f"localhost:{cluster.rest_port}", *options, str(jobs)])
-        told = capfd.readouterr()
-        return code, told.out + told.err
+        captured = capfd.readouterr()
+        return code, captured.out + captured.err
 
     def written(version: str) -> bool:
         return any(line.startswith(version) for line in lines_in(out))
@@ -70,21 +72,21 @@ def test_successful_and_failed_upgrades_lose_no_records(
     assert not out.exists()
     assert apply(text_of="f'one {n}'")[0] == 0
     await_condition(lambda: written("one"))
-    code, told = apply(text_of="f'one {n}'")
-    assert code == 0 and "unchanged" in told
+    code, output = apply(text_of="f'one {n}'")
+    assert code == 0 and "unchanged" in output
     # This version processes some records before it fails. Its output must not be committed.
-    code, told = apply(text_of="f'bad {n}' if n % 50 else 1 // 0")
-    assert code == 1, told
-    assert "ZeroDivisionError" in told and "the old version" in told
-    code, told = apply(text_of="f'two {n}'")
-    assert code == 0, told
+    code, output = apply(text_of="f'bad {n}' if n % 50 else 1 // 0")
+    assert code == 1, output
+    assert "ZeroDivisionError" in output and "the old version" in output
+    code, output = apply(text_of="f'two {n}'")
+    assert code == 0, output
     await_condition(lambda: written("two"))
     (jobs / "jobs.yaml").write_text("jobs: {}\n")
-    code, told = apply("--prune", text_of="None")
-    assert code == 0 and "stopped job" in told
+    code, output = apply("--prune", text_of="None")
+    assert code == 0 and "stopped job" in output
     lines = lines_in(out)
     assert not any(line.startswith("bad") for line in lines)
     numbers = Counter(int(line.split()[1]) for line in lines)
     assert set(numbers.values()) == {1}
     # Each reader has one range of the sequence, and no range has a gap.
-    assert len([one for one in numbers if one + 1 not in numbers]) == parallelism
+    assert len([number for number in numbers if number + 1 not in numbers]) == parallelism

@@ -139,7 +139,7 @@ class Mean(AggregateFunction):
 
 class Spread(ProcessWindowFunction):
     def process(self, key, context, elements):
-        amounts = [one["amount"] for one in elements]
+        amounts = [element["amount"] for element in elements]
         yield key, context.window().start, max(amounts) / min(amounts)
 
 
@@ -175,12 +175,12 @@ def parts(amount):
 
 
 def keyed(stream):
-    return stream.key_by(lambda one: one["card"])
+    return stream.key_by(lambda payment: payment["card"])
 
 
 def timed(stream):
     strategy = WatermarkStrategy.for_monotonous_timestamps()
-    strategy = strategy.with_timestamp_assigner(lambda one, _: one["at"])
+    strategy = strategy.with_timestamp_assigner(lambda payment, _: payment["at"])
     return stream.assign_timestamps_and_watermarks(strategy)
 
 
@@ -192,7 +192,7 @@ def query(text):
     def make(stream):
         t_env = StreamTableEnvironment.create(stream.get_execution_environment())
         typed = stream.map(
-            lambda one: Row(one["amount"], one["day"]),
+            lambda payment: Row(payment["amount"], payment["day"]),
             Types.ROW_NAMED(["amount", "day"], [Types.LONG(), Types.SQL_DATE()]),
         )
         t_env.create_temporary_view("payments", typed)
@@ -212,12 +212,12 @@ def limited(stream):
 
 
 def joined(stream):
-    other = timed(stream).key_by(lambda one: one["card"])
+    other = timed(stream).key_by(lambda payment: payment["card"])
     return (
         timed(stream)
         .join(other)
-        .where(lambda one: one["card"])
-        .equal_to(lambda one: one["card"])
+        .where(lambda payment: payment["card"])
+        .equal_to(lambda payment: payment["card"])
         .window(EventTimeSessionWindows.with_gap(Time.seconds(20)))
         .apply(lambda left, right: left["amount"] / right["amount"])
     )
@@ -225,10 +225,10 @@ def joined(stream):
 
 KINDS = {
     "map": lambda stream: stream.map(Ratio()),
-    "lambda": lambda stream: stream.map(lambda one: 1 / one["amount"]),
-    "builtin": lambda stream: stream.map(lambda one: one["day"] and "1" or "?").map(int),
-    "filter": lambda stream: stream.filter(lambda one: 1 / one["amount"] > 0),
-    "flat_map": lambda stream: stream.flat_map(lambda one: [1 / one["amount"]]),
+    "lambda": lambda stream: stream.map(lambda payment: 1 / payment["amount"]),
+    "builtin": lambda stream: stream.map(lambda payment: payment["day"] and "1" or "?").map(int),
+    "filter": lambda stream: stream.filter(lambda payment: 1 / payment["amount"] > 0),
+    "flat_map": lambda stream: stream.flat_map(lambda payment: [1 / payment["amount"]]),
     "process": lambda stream: keyed(stream).process(Usual()),
     "open": lambda stream: stream.map(Unready()),
     "async": lambda stream: AsyncDataStream.unordered_wait(stream, Asked(), Time.seconds(9), 2),
@@ -241,7 +241,9 @@ KINDS = {
     ),
     "join": joined,
     "broadcast": limited,
-    "key": lambda stream: stream.key_by(lambda one: 1 / one["amount"]).map(lambda one: one),
+    "key": lambda stream: stream.key_by(lambda payment: 1 / payment["amount"]).map(
+        lambda record: record
+    ),
     "SQL function": query("SELECT part_of(amount, day) FROM payments"),
     "SQL table function": query("SELECT p FROM payments, LATERAL TABLE(parts(amount)) AS t(p)"),
     "SQL aggregate": query("SELECT total(amount) FROM payments"),
@@ -272,7 +274,7 @@ def failed(kind: str, *, parallelism: int = 1, backend: str = "hashmap") -> str:
     return str(raised.value)
 
 
-def check_fails_again(kind: str, told: str) -> FailedCall:
+def check_fails_again(kind: str, message: str) -> FailedCall:
     """Replay a job's failed call, and check that it fails at the same line with the same
     message.
     """
@@ -282,10 +284,10 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
     program = DeployedProgram(directory)
     with (
         pytest.raises((ArithmeticError, ValueError)) as raised,
-        create_replay(call, program.graph, program.blob) as again,
+        create_replay(call, program.graph, program.blob) as replay,
     ):
-        again.prepare()()
-    assert str(raised.value) in told, "the replay raised a different error"
+        replay.prepare()()
+    assert str(raised.value) in message, "the replay raised a different error"
     if call.data["line"]:
         last = traceback.extract_tb(raised.value.__traceback__)[-1]
         assert (last.filename, last.lineno) == tuple(call.data["line"])
@@ -326,28 +328,28 @@ def refunds() -> str:
     return file_of("operations/debugging.md", "refunds.py")
 
 
-def flow(*arguments: str, said: str = "") -> str:
+def flow(*arguments: str, stdin: str = "") -> str:
     """Run `flow` on a pseudo-terminal, type `describe_state`, and return the output."""
-    mine, its = pty.openpty()
+    terminal, its = pty.openpty()
     command = [sys.executable, "-m", "flowyarn.cli.main", *arguments]
     with subprocess.Popen(command, stdin=its, stdout=its, stderr=its) as process:
         os.close(its)
-        os.write(mine, said.encode())
-        shown = b""
+        os.write(terminal, stdin.encode())
+        output = b""
         try:
-            while data := os.read(mine, 4096):
-                shown += data
+            while data := os.read(terminal, 4096):
+                output += data
         except OSError:  # the terminal's other end is closed
             pass
-        os.close(mine)
-    assert process.returncode == 0, shown.decode()
-    return shown.decode().replace("\r\n", "\n")
+        os.close(terminal)
+    assert process.returncode == 0, output.decode()
+    return output.decode().replace("\r\n", "\n")
 
 
 #: Failure kind -> (expression to evaluate in pdb, expected output).
 ASKED = {
     "map": ("value['at'], self.seen[:3]", "(9000, [1, 2, 3])"),
-    "filter": ("one['card'], one['at']", "('c1', 9000)"),
+    "filter": ("payment['card'], payment['at']", "('c1', 9000)"),
     "process": ("list(self.last.get()), self.paid.value()", "([1, 4, 7], 12)"),
     "second input": ("value['at'] + 1", "9001"),
     "timer": ("timestamp, ctx.get_current_key()", "(2001, 'c2')"),
@@ -367,10 +369,10 @@ def test_flow_debug_without_arguments_opens_pdb_at_the_failing_line(
 ) -> None:
     failed(kind)
     question, answer = ASKED[kind]
-    shown = flow("debug", said=f"p {question}\nq\n")
-    file, line = re.findall(r"line +(\S+), line (\d+)", shown)[0]
-    assert file == __file__ and f"> {file}({line})" in shown
-    assert f"{answer}\n" in shown.partition("(Pdb)")[2]
+    output = flow("debug", stdin=f"p {question}\nq\n")
+    file, line = re.findall(r"line +(\S+), line (\d+)", output)[0]
+    assert file == __file__ and f"> {file}({line})" in output
+    assert f"{answer}\n" in output.partition("(Pdb)")[2]
 
 
 @pytest.mark.slow
@@ -382,12 +384,12 @@ def test_flow_debug_turns_a_failure_into_a_regression_test_that_passes_only_with
     first = subprocess.run([sys.executable, program], capture_output=True, text=True, check=False)
     assert "ZeroDivisionError" in first.stderr
     program.write_text("# what was deployed is another file\n" + refunds)
-    shown = flow("debug", "refund-alerts", said="p value['card'], count\nq\n")
-    assert '-> yield value["card"], total / count' in shown and "('4929-2', 0)" in shown
+    output = flow("debug", "refund-alerts", stdin="p value['card'], count\nq\n")
+    assert '-> yield value["card"], total / count' in output and "('4929-2', 0)" in output
 
     program.write_text(refunds.replace("total / count", "total / count if count else None"))
-    shown = flow("debug", "refund-alerts", "--mask", "card", "--test", str(test), str(program))
-    assert "('card-1', None)" in shown
+    output = flow("debug", "refund-alerts", "--mask", "card", "--test", str(test), str(program))
+    assert "('card-1', None)" in output
     assert "4929" not in test.read_text(), "a customer's card"
     written = runpy.run_path(str(test))["test_refunds_process_element"]
     written()
@@ -405,14 +407,14 @@ def test_flow_debug_downloads_the_recording_of_a_failed_function_call_from_the_c
     KINDS["window"](environment.from_collection(PAYMENTS)).print()
     with pytest.raises(FlowyarnError, match="ZeroDivisionError"):
         environment.execute("takings")
-    shown = flow(
-        "debug", "-m", f"localhost:{cluster.rest_port}", "takings", said="p sorted(amounts)\nq\n"
+    output = flow(
+        "debug", "-m", f"localhost:{cluster.rest_port}", "takings", stdin="p sorted(amounts)\nq\n"
     )
-    assert "[0, 1, 4, 7]" in shown
-    taken = re.search(
+    assert "[0, 1, 4, 7]" in output
+    match = re.search(
         r"Failed calls downloaded job=\w+ by=user (\d+)", cluster.output("job_manager")
     )
-    assert taken is not None and int(taken[1]) == os.getuid()
+    assert match is not None and int(match[1]) == os.getuid()
 
 
 class Doubled(KeyedProcessFunction):
@@ -467,8 +469,8 @@ def test_records_are_dead_lettered_exactly_once(
     numbers = env.from_source(
         NumberSequenceSource(0, count - 1), WatermarkStrategy.no_watermarks(), "numbers"
     )
-    given = numbers.map(kill_once).map(odd).filter(odd).flat_map(lambda one: [odd(one)])
-    doubled = given.key_by(lambda one: one % 5).process(Doubled())
+    stream = numbers.map(kill_once).map(odd).filter(odd).flat_map(lambda n: [odd(n)])
+    doubled = stream.key_by(lambda n: n % 5).process(Doubled())
     with doubled.execute_and_collect("numbers") as results:
         came = sorted(results)
     directory = calls_and_dead_letters("numbers", tmp_path)
@@ -506,7 +508,7 @@ def test_fixed_job_reprocesses_dead_letters(seed: int, run_directory: Path, tmp_
     rng = random.Random(seed)
     count, fails = 3000, tmp_path / "fails"
     strategy = WatermarkStrategy.for_monotonous_timestamps()
-    strategy = strategy.with_timestamp_assigner(lambda one, _: one)
+    strategy = strategy.with_timestamp_assigner(lambda n, _: n)
 
     def kill_once(value):
         time.sleep(0.0003)
@@ -536,9 +538,9 @@ def test_fixed_job_reprocesses_dead_letters(seed: int, run_directory: Path, tmp_
             return value
 
         numbers = env.from_source(NumberSequenceSource(0, count - 1), strategy, "numbers")
-        given = numbers.uid("numbers").map(kill_once).map(sieved).uid("sieved")
+        stream = numbers.uid("numbers").map(kill_once).map(sieved).uid("sieved")
         sink = CollectSink()
-        given.key_by(lambda one: one % 5).process(Sieve(mended)).uid("sieve").sink_to(sink).uid(
+        stream.key_by(lambda n: n % 5).process(Sieve(mended)).uid("sieve").sink_to(sink).uid(
             str(mended)
         )
         return env.execute_async("numbers"), sink
@@ -556,7 +558,9 @@ def test_fixed_job_reprocesses_dead_letters(seed: int, run_directory: Path, tmp_
     second.get_job_execution_result().result()
     came = before.records + after.records
     assert not fails.exists(), "the job was not killed"
-    assert sorted(one for one in came if one[0] != "timer") == [(n, n) for n in range(count)]
+    assert sorted(record for record in came if record[0] != "timer") == [
+        (n, n) for n in range(count)
+    ]
     assert sorted(n for name, n in came if name == "timer") == list(range(1, count + 1))
 
 
@@ -581,7 +585,7 @@ def test_repeated_failure_records_the_state_as_it_was_before_the_function_change
     configuration.set_string("restart-strategy.fixed-delay.delay", "1 ms")
     env = StreamExecutionEnvironment.get_execution_environment(configuration)
     env.set_parallelism(1)
-    env.from_collection([1, 2, 3, 5]).key_by(lambda one: one % 2).process(Hasty()).print()
+    env.from_collection([1, 2, 3, 5]).key_by(lambda n: n % 2).process(Hasty()).print()
     with pytest.raises(FlowyarnError, match=re.escape("[1, 3, 5]")):
         env.execute("hasty")
     directory = find_local("hasty")
@@ -607,7 +611,7 @@ class Payment:
         return 1 / self.amount
 
 env = StreamExecutionEnvironment.get_execution_environment()
-env.from_collection([Payment(Kind.REFUND, 0)]).map(lambda one: one.share()).print()
+env.from_collection([Payment(Kind.REFUND, 0)]).map(lambda payment: payment.share()).print()
 env.execute("shares")
 """
 
@@ -619,7 +623,7 @@ def test_flow_debug_restores_records_that_are_instances_of_user_defined_classes(
     program = tmp_path / "shares.py"
     program.write_text(OWN_CLASSES)
     subprocess.run([sys.executable, program], capture_output=True, check=False)
-    shown = flow("debug", "shares", said="p self.kind\nu\np type(one)\nq\n")
-    assert "<Kind.REFUND: 1>" in shown and "-> return 1 / self.amount" in shown
+    output = flow("debug", "shares", stdin="p self.kind\nu\np type(payment)\nq\n")
+    assert "<Kind.REFUND: 1>" in output and "-> return 1 / self.amount" in output
     program.write_text(OWN_CLASSES.replace("return 1 /", "return 1 +"))
     assert "result    1" in flow("debug", "shares", str(program))

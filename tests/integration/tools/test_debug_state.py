@@ -40,27 +40,31 @@ def test_flow_debug_processes_records_with_the_state_of_the_running_job(
     program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
     program.write_text(file_of("operations/rehearsals.md", "balances.py"))
     rng = random.Random(1)
-    some = [{"id": n, "account": rng.randrange(9), "amount": rng.randrange(99)} for n in range(999)]
-    balances = [sum(one["amount"] for one in some if one["account"] == n) for n in range(9)]
-    write(source, "a", some)
+    payments = [
+        {"id": n, "account": rng.randrange(9), "amount": rng.randrange(99)} for n in range(999)
+    ]
+    balances = [
+        sum(payment["amount"] for payment in payments if payment["account"] == n) for n in range(9)
+    ]
+    write(source, "a", payments)
     options = [
         *("-d", "-p", 3, "-D", "execution.checkpointing.interval=100ms"),
         *("-D", "state.backend.type=rocksdb", "-D", "execution.checkpointing.incremental=true"),
     ]
     job_id = flow("run", *where, *options, program, source, sink).partition("JobID ")[2][:32]
-    await_condition(lambda: len(committed(sink)) == len(some), 60, 0.05)
+    await_condition(lambda: len(committed(sink)) == len(payments), 60, 0.05)
 
     step = "debug", *where, "balances", "--operator", "balance", "--record"
-    told = flow(*step, '{"id": -1, "account": 2, "amount": 1000}')
-    assert f"balance = {balances[2]}\n" in told and f'"balance": {balances[2] + 1000}' in told
-    told = flow(*step, "{'id': -1}", "--key", 3, said="p self.balance.value()\nq\n", code=1)
-    assert "KeyError: 'amount'" in told and f"(Pdb) {balances[3]}\n" in told
+    output = flow(*step, '{"id": -1, "account": 2, "amount": 1000}')
+    assert f"balance = {balances[2]}\n" in output and f'"balance": {balances[2] + 1000}' in output
+    output = flow(*step, "{'id': -1}", "--key", 3, stdin="p self.balance.value()\nq\n", code=1)
+    assert "KeyError: 'amount'" in output and f"(Pdb) {balances[3]}\n" in output
 
     # The function updates the state before it fails on the missing id.
     write(source, "b", [{"id": 1000, "account": 4, "amount": 7}, {"account": 4, "amount": 1}])
     replay = "debug", *where, "--replay", "balances"
-    told = flow(*replay, said="p balance\nq\n")
-    assert f"balance = {balances[4] + 7}\n" in told and f"(Pdb) {balances[4] + 8}\n" in told
+    output = flow(*replay, stdin="p balance\nq\n")
+    assert f"balance = {balances[4] + 7}\n" in output and f"(Pdb) {balances[4] + 8}\n" in output
     program.write_text(program.read_text().replace('value["id"]', 'value.get("id")'))
     assert "No function failed" in flow(*replay, program, source, sink)
     assert not any('"id": null' in line for line in committed(sink)), (
@@ -78,13 +82,13 @@ def test_flow_debug_runs_a_given_record_on_live_window_state_when_checkpointing_
     flow("run", *where, "-d", program, source, sink)
     # The first window has fired once its five rows are written. They are never committed.
     await_condition(
-        lambda: sum(len(one.read_text().splitlines()) for one in sink.glob(".*")) == 5, 60, 0.05
+        lambda: sum(len(path.read_text().splitlines()) for path in sink.glob(".*")) == 5, 60, 0.05
     )
 
     step = "debug", *where, "takings", "--operator"
-    told = flow(*step, "minutes", "--record", '{"shop": 2, "amount": 1000}')
-    total = 1000 + sum(one["amount"] for one in sales(60, 90) if one["shop"] == 2)
-    assert f"result    {[json.dumps({'shop': 2, 'minute': 1, 'total': total})]}" in told
+    output = flow(*step, "minutes", "--record", '{"shop": 2, "amount": 1000}')
+    total = 1000 + sum(sale["amount"] for sale in sales(60, 90) if sale["shop"] == 2)
+    assert f"result    {[json.dumps({'shop': 2, 'minute': 1, 'total': total})]}" in output
     for arguments, error in [
         (
             ("minute", "--record", "1"),
@@ -93,8 +97,8 @@ def test_flow_debug_runs_a_given_record_on_live_window_state_when_checkpointing_
         (("minutes", "--record", '{"amount": 1}'), "cannot extract a key from {'amount': 1}"),
         (("sink", "--record", "1"), "sink is a sink"),
     ]:
-        told = flow(*step, *arguments, code=1)
-        assert error in told and "Traceback" not in told
+        output = flow(*step, *arguments, code=1)
+        assert error in output and "Traceback" not in output
 
 
 def test_failed_job_stores_its_source_code_with_its_checkpoints_for_later_debugging(
@@ -115,14 +119,14 @@ def test_failed_job_stores_its_source_code_with_its_checkpoints_for_later_debugg
         write(source, "b", [{"id": 2, "account": "a7"}])
         assert process.wait(DEADLINE_S) == 1
     program.unlink()
-    told = flow("debug", "--replay", "gone", said="p self.balance.value()\nq\n")
-    assert re.search(r"Replaying from \S+/chk-\d+", told) and "(Pdb) 5\n" in told
+    output = flow("debug", "--replay", "gone", stdin="p self.balance.value()\nq\n")
+    assert re.search(r"Replaying from \S+/chk-\d+", output) and "(Pdb) 5\n" in output
 
     shutil.rmtree(str(find_local("gone")))
     (directory,) = (tmp_path / "kept").iterdir()
     assert (directory / "failed-calls").stat().st_mode & 0o077 == 0
-    told = flow("debug", directory, said="p value['id'], self.balance.value()\nq\n")
-    assert "-> balance = (self.balance" in told and "(Pdb) (2, 5)\n" in told
+    output = flow("debug", directory, stdin="p value['id'], self.balance.value()\nq\n")
+    assert "-> balance = (self.balance" in output and "(Pdb) (2, 5)\n" in output
 
 
 @pytest.mark.parametrize(
@@ -168,8 +172,13 @@ class Editor:
 
     def begin(self, command: str, **arguments: Any) -> None:
         self._number += 1
-        said = {"seq": self._number, "type": "request", "command": command, "arguments": arguments}
-        text = json.dumps(said).encode()
+        request = {
+            "seq": self._number,
+            "type": "request",
+            "command": command,
+            "arguments": arguments,
+        }
+        text = json.dumps(request).encode()
         self._socket.sendall(b"Content-Length: %d\r\n\r\n%s" % (len(text), text))
 
     def ask(self, command: str, **arguments: Any) -> dict[str, Any]:
@@ -194,9 +203,9 @@ def test_ide_debugger_attached_to_flow_debug_stops_at_the_failing_line(tmp_path:
     program = tmp_path / "refunds.py"
     program.write_text(file_of("operations/debugging.md", "refunds.py"))
     subprocess.run([sys.executable, program], capture_output=True, check=False)
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        told = flow("debug", "--listen", taken.getsockname()[1], "refund-alerts", code=1)
-    assert "cannot bind to port" in told and "Traceback" not in told
+    with socket.create_server(("127.0.0.1", 0)) as occupied:
+        output = flow("debug", "--listen", occupied.getsockname()[1], "refund-alerts", code=1)
+    assert "cannot bind to port" in output and "Traceback" not in output
     command = [sys.executable, "-m", "flowyarn.cli.main", "debug", "--listen", "0", "refund-alerts"]
     with ended(subprocess.Popen(command, stdout=subprocess.PIPE, text=True)) as process:
         assert process.stdout is not None
@@ -211,8 +220,8 @@ def test_ide_debugger_attached_to_flow_debug_stops_at_the_failing_line(tmp_path:
         frame = editor.ask("stackTrace", threadId=thread)["stackFrames"][0]
         assert frame["source"]["path"] == str(program)
         assert "total / count" in program.read_text().splitlines()[frame["line"] - 1]
-        told = editor.ask("evaluate", expression="total, count", frameId=frame["id"])
-        assert told["result"] == "(0.0, 0)"
+        output = editor.ask("evaluate", expression="total, count", frameId=frame["id"])
+        assert output["result"] == "(0.0, 0)"
         editor.begin("continue", threadId=thread)
         assert process.wait(DEADLINE_S) == 0
         editor.close()

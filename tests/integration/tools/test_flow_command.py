@@ -37,8 +37,8 @@ FAIL = JOB.format(
 )
 COLLECT = JOB.format(
     body="from lib import inc\n"
-    "with env.from_collection([1, 2]).map(inc).execute_and_collect() as found:\n"
-    "    print(sorted(found))"
+    "with env.from_collection([1, 2]).map(inc).execute_and_collect() as results:\n"
+    "    print(sorted(results))"
 )
 ENDLESS = JOB.format(
     body="import time\nenv.generate_sequence(1, 10**9).map(lambda n: time.sleep(0.01)).print()\n"
@@ -158,9 +158,9 @@ def flow(request, directory):
 
 
 def submitted(out: str) -> str:
-    found = re.search(r"^Job has been submitted with JobID ([0-9a-f]{32})$", out, re.M)
-    assert found, out
-    return found[1]
+    match = re.search(r"^Job has been submitted with JobID ([0-9a-f]{32})$", out, re.M)
+    assert match, out
+    return match[1]
 
 
 @pytest.mark.slow
@@ -168,8 +168,8 @@ def test_flow_run_in_attached_mode_prints_the_same_messages_as_the_flink_cli(flo
     code, out, err = flow.run("count.py", "-p", "x")
     assert (code, err) == (0, "")
     job_id = submitted(out)
-    said = f"Program execution finished\nJob with JobID {job_id} has finished.\nJob Runtime: "
-    assert said in out
+    expected = f"Program execution finished\nJob with JobID {job_id} has finished.\nJob Runtime: "
+    assert expected in out
     assert out.endswith("ms\n\nafter ['-p', 'x']\n")
 
 
@@ -195,8 +195,8 @@ def test_failed_job_prints_user_traceback(flow):
 def test_flow_run_reports_the_exit_code_and_error_of_a_program_that_submits_no_job(
     flow, program, code, text
 ):
-    found, _, err = flow.run(program)
-    assert found == code
+    exit_code, _, err = flow.run(program)
+    assert exit_code == code
     assert text in err
 
 
@@ -281,9 +281,9 @@ def test_program_runs_with_closed_standard_streams(flow, command):
 @pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
-@pytest.mark.parametrize("line", ["next(found())", "kept = found(); next(kept)"])
+@pytest.mark.parametrize("line", ["next(collect())", "results = collect(); next(results)"])
 def test_unconsumed_results_do_not_block_program_exit(directory, parallelism, line):
-    body = "found = env.generate_sequence(1, 10**9).map(str).execute_and_collect\n"
+    body = "collect = env.generate_sequence(1, 10**9).map(str).execute_and_collect\n"
     (directory / "leaves.py").write_text(JOB.format(body=body + line))
     code, _, err = Flow(directory, ["-t", "local"]).run("-p", parallelism, "leaves.py")
     assert (code, err) == (0, "")

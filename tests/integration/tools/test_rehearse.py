@@ -51,18 +51,18 @@ def payments(rng: random.Random, start: int, count: int) -> list[dict[str, Any]]
 
 def balances(records: Iterable[dict[str, Any]], start: dict[int, int]) -> dict[int, int]:
     """Compute the expected balance per payment id in plain Python, updating `start`."""
-    state, given = dict(start), {}
-    for one in records:
-        state[one["account"]] = state.get(one["account"], 0) + one["amount"]
-        given[one["id"]] = state[one["account"]]
+    state, by_payment = dict(start), {}
+    for record in records:
+        state[record["account"]] = state.get(record["account"], 0) + record["amount"]
+        by_payment[record["id"]] = state[record["account"]]
     start.update(state)
-    return given
+    return by_payment
 
 
 def rows(lines: Iterable[str]) -> dict[int, int]:
-    told = [json.loads(line) for line in lines]
-    assert len({one["id"] for one in told}) == len(told), "duplicate row"
-    return {one["id"]: one["balance"] for one in told}
+    parsed = [json.loads(line) for line in lines]
+    assert len({row["id"] for row in parsed}) == len(parsed), "duplicate row"
+    return {row["id"]: row["balance"] for row in parsed}
 
 
 def written(sink: Path) -> dict[int, int]:
@@ -87,34 +87,36 @@ def test_dry_run_compares_the_output_of_a_new_version_with_that_of_the_running_j
 
     write(source, "a", before)
     options = "-d", "-p", parallelism, "-D", "execution.checkpointing.interval=100ms"
-    told = flow("run", *where, *options, old, source, sink)
-    job_id = told.partition("JobID ")[2][:32]
+    output = flow("run", *where, *options, old, source, sink)
+    job_id = output.partition("JobID ")[2][:32]
     await_condition(lambda: len(written(sink)) == 2000)
-    told = flow("savepoint", *where, job_id, tmp_path)
-    savepoint = told.partition("Path: ")[2].splitlines()[0]
+    output = flow("savepoint", *where, job_id, tmp_path)
+    savepoint = output.partition("Path: ")[2].splitlines()[0]
     os.kill(cluster.family()[-1].pid, signal.SIGKILL)
     write(source, "b", after)
     await_condition(lambda: len(written(sink)) == 4000)
 
-    kept = tmp_path / "kept"
-    more = "--fromSavepoint", savepoint, "--key", "id", "--output-dir", kept
-    told = flow("rehearse", *where, "--against", "balances", *more, new, source, sink, code=1)
+    output_dir = tmp_path / "kept"
+    more = "--fromSavepoint", savepoint, "--key", "id", "--output-dir", output_dir
+    output = flow("rehearse", *where, "--against", "balances", *more, new, source, sink, code=1)
 
     state: dict[int, int] = {}
     balances(before, state)
-    expected = balances([one for one in after if not one["canceled"]], dict(state))
+    expected = balances([payment for payment in after if not payment["canceled"]], dict(state))
     was = balances(after, state)
-    runs = [(kept / name / "balances.rows").read_text().splitlines() for name in ("old", "new")]
+    runs = [
+        (output_dir / name / "balances.rows").read_text().splitlines() for name in ("old", "new")
+    ]
     assert [rows(map(ast.literal_eval, lines)) for lines in runs] == [was, expected]
     assert was == {n: balance for n, balance in written(sink).items() if n >= 2000}
     same = sum(was[n] == balance for n, balance in expected.items())
-    gone, changed = len(was) - len(expected), len(expected) - same
-    assert f"{same:,} rows unchanged, {changed:,} changed, {gone:,} removed, 0 new" in told
+    removed, changed = len(was) - len(expected), len(expected) - same
+    assert f"{same:,} rows unchanged, {changed:,} changed, {removed:,} removed, 0 new" in output
 
 
-def old_version_rows(kept: Path, sink: str) -> list[Any]:
+def old_version_rows(output_dir: Path, sink: str) -> list[Any]:
     """Return the rows that the old version wrote to a sink in a rehearsal."""
-    return [*map(ast.literal_eval, (kept / "old" / f"{sink}.rows").read_text().splitlines())]
+    return [*map(ast.literal_eval, (output_dir / "old" / f"{sink}.rows").read_text().splitlines())]
 
 
 @pytest.mark.slow
@@ -126,13 +128,13 @@ def test_dry_run_compares_two_versions_of_a_windowed_job_on_a_cluster(
     options = *where, "-p", 2, "-D", "execution.checkpointing.interval=100ms"
     old, new, source, sink = (tmp_path / name for name in ("old.py", "new.py", "sales", "takings"))
     old.write_text(TAKINGS)
-    without = 'sales.filter(lambda one: one["amount"] not in (70, 200)).set_parallelism(1).key_by'
+    without = 'sales.filter(lambda sale: sale["amount"] not in (70, 200)).set_parallelism(1).key_by'
     new.write_text(TAKINGS.replace("sales.key_by", without))
     write(source, "a", sales(0, 90))
     job_id = flow("run", "-d", *options, old, source, sink).partition("JobID ")[2][:32]
     await_condition(lambda: len(committed(sink)) == 5, 60, 0.05)
-    told = flow("savepoint", *where, job_id, tmp_path / "savepoints")
-    savepoint = Path(told.partition("Path: ")[2].splitlines()[0])
+    output = flow("savepoint", *where, job_id, tmp_path / "savepoints")
+    savepoint = Path(output.partition("Path: ")[2].splitlines()[0])
     write(source, "b", sales(90, 300))
 
     more = (
@@ -144,12 +146,14 @@ def test_dry_run_compares_two_versions_of_a_windowed_job_on_a_cluster(
         "shop,minute",
         "--on-cluster",
     )
-    kept = tmp_path / "kept"
-    told = flow("rehearse", new, source, sink, *options, *more, "--output-dir", kept, code=1)
+    output_dir = tmp_path / "kept"
+    output = flow(
+        "rehearse", new, source, sink, *options, *more, "--output-dir", output_dir, code=1
+    )
     # The sale of 70 is in a window that was open at the savepoint, so both versions count it.
-    assert "takings: 19 rows unchanged, 1 changed, 0 removed, 0 new\n  shop 0, minute 3\n" in told
-    assert "minutes: windows that begin at 1970-01-01 00:01:00\n" in told
-    assert re.search(r"^old .* MB +[1-9][0-9.]* k?B +0$", told, re.MULTILINE), (
+    assert "takings: 19 rows unchanged, 1 changed, 0 removed, 0 new\n  shop 0, minute 3\n" in output
+    assert "minutes: windows that begin at 1970-01-01 00:01:00\n" in output
+    assert re.search(r"^old .* MB +[1-9][0-9.]* k?B +0$", output, re.MULTILINE), (
         "the state size is not reported"
     )
     assert "takings (rehearsal: new) (FINISHED)" in flow("list", "-a", *where)
@@ -157,7 +161,7 @@ def test_dry_run_compares_two_versions_of_a_windowed_job_on_a_cluster(
     write(source, "c", sales(400, 401))
     await_condition(lambda: len(committed(sink)) == 25, 60, 0.05)
     live = [line for line in committed(sink) if json.loads(line)["minute"] > 0]
-    assert sorted(old_version_rows(kept, "takings")) == sorted(live)
+    assert sorted(old_version_rows(output_dir, "takings")) == sorted(live)
 
 
 ALERTS = """
@@ -174,24 +178,37 @@ def test_dry_run_compares_two_versions_of_a_sql_job_that_reads_from_kafka(
     start_cluster: Callable[..., StandaloneCluster], kafka: KafkaServer, tmp_path: Path
 ) -> None:
     where = "-m", f"localhost:{start_cluster(task_managers=1, slots=1).rest_port}"
-    old, new, sink, kept = (tmp_path / name for name in ("old.sql", "new.sql", "alerts", "kept"))
+    old, new, sink, output_dir = (
+        tmp_path / name for name in ("old.sql", "new.sql", "alerts", "kept")
+    )
     topic = kafka.new_topic(1)
     old.write_text(ALERTS.format(kafka.address, topic, sink))
     new.write_text(old.read_text().replace("> 80", "> 78"))
     readings = [json.dumps({"id": n, "degrees": n % 100}) for n in range(300)]
     kafka.write(topic, readings[:100], partition=0)
-    told = flow("run", "-d", *where, "-D", "execution.checkpointing.interval=100ms", old)
-    job_id = re.findall("[0-9a-f]{32}", told)[0]
+    output = flow("run", "-d", *where, "-D", "execution.checkpointing.interval=100ms", old)
+    job_id = re.findall("[0-9a-f]{32}", output)[0]
     await_condition(lambda: len(committed(sink)) == 19, 60, 0.05)
     savepoint = flow("savepoint", *where, job_id, tmp_path).partition("Path: ")[2].splitlines()[0]
     kafka.write(topic, readings[100:], partition=0)
     await_condition(lambda: len(committed(sink)) == 57, 60, 0.05)
 
-    more = "--against", job_id, "--fromSavepoint", savepoint, "--key", "id", "--output-dir", kept
-    told = flow("rehearse", *where, *more, new, code=1)
-    assert "alerts: 38 rows unchanged, 0 changed, 0 removed, 4 new" in told
-    live = [list(one.values()) for one in map(json.loads, committed(sink)) if one["id"] >= 100]
-    assert sorted(list(row["$Row"]) for row in old_version_rows(kept, "alerts")) == sorted(live)
+    more = (
+        "--against",
+        job_id,
+        "--fromSavepoint",
+        savepoint,
+        "--key",
+        "id",
+        "--output-dir",
+        output_dir,
+    )
+    output = flow("rehearse", *where, *more, new, code=1)
+    assert "alerts: 38 rows unchanged, 0 changed, 0 removed, 4 new" in output
+    live = [list(row.values()) for row in map(json.loads, committed(sink)) if row["id"] >= 100]
+    assert sorted(list(row["$Row"]) for row in old_version_rows(output_dir, "alerts")) == sorted(
+        live
+    )
 
 
 @pytest.mark.slow
@@ -215,9 +232,9 @@ def test_deploying_after_a_dry_run_replaces_the_job_or_keeps_the_old_version_on_
 
     def feed(start: int, *, canceled: bool) -> None:
         """Write 500 payments and await their balances, counting canceled ones if `canceled`."""
-        some = payments(rng, start, 500)
-        write(source, str(start), some)
-        counted = [one for one in some if canceled or not one["canceled"]]
+        batch = payments(rng, start, 500)
+        write(source, str(start), batch)
+        counted = [payment for payment in batch if canceled or not payment["canceled"]]
         expected.update(balances(counted, state))
         await_condition(lambda: written(sink) == expected)
 
@@ -227,11 +244,11 @@ def test_deploying_after_a_dry_run_replaces_the_job_or_keeps_the_old_version_on_
 
     flow("run", "-d", *options, old, source, sink)
     feed(0, canceled=True)
-    told = promote(bad, "--duration", "0 s", code=1)
-    assert "KeyError" in told
-    job_id = told.partition("the old version is running as job ")[2][:32]
-    told = flow("savepoint", *options[:2], job_id, tmp_path)
-    savepoint = told.partition("Path: ")[2].splitlines()[0]
+    output = promote(bad, "--duration", "0 s", code=1)
+    assert "KeyError" in output
+    job_id = output.partition("the old version is running as job ")[2][:32]
+    output = flow("savepoint", *options[:2], job_id, tmp_path)
+    savepoint = output.partition("Path: ")[2].splitlines()[0]
     feed(500, canceled=True)
     assert "Not promoted" in promote(new, "--fromSavepoint", savepoint, code=1)
     feed(1000, canceled=True)
@@ -259,11 +276,11 @@ def test_dry_run_blocks_network_connections_unless_the_host_is_allowed(
     program = tmp_path / "pings.py"
     program.write_text(PINGS.replace("PORT", kafka.address.rpartition(":")[2]))
     against = "rehearse", "--against", program
-    told = flow(*against, program, code=1)
-    assert "ping() would connect to localhost (pings.py, line 6)" in told
-    told = flow(*against, "--allow", "localhost", "--key", "0", program)
-    assert "2 rows unchanged, 0 changed, 0 removed, 0 new" in told
-    assert "2 rows differ between two runs of the old version" in told
+    output = flow(*against, program, code=1)
+    assert "ping() would connect to localhost (pings.py, line 6)" in output
+    output = flow(*against, "--allow", "localhost", "--key", "0", program)
+    assert "2 rows unchanged, 0 changed, 0 removed, 0 new" in output
+    assert "2 rows differ between two runs of the old version" in output
 
 
 QUIET = """
@@ -281,8 +298,8 @@ class Ask(AsyncFunction):
         await asyncio.create_task(asyncio.open_connection("127.0.0.3", 1))
 
 env = StreamExecutionEnvironment.get_execution_environment()
-told = env.from_collection([1]).map(tell)
-AsyncDataStream.unordered_wait(told, Ask(), Time.seconds(30), 1).print()
+notified = env.from_collection([1]).map(tell)
+AsyncDataStream.unordered_wait(notified, Ask(), Time.seconds(30), 1).print()
 env.execute()
 """
 
@@ -294,9 +311,9 @@ def test_dry_run_reports_blocked_connections_even_in_try_blocks_and_async_tasks(
     monkeypatch.setenv("no_proxy", "*")
     program = tmp_path / "quiet.py"
     program.write_text(QUIET)
-    told = flow("rehearse", "--against", program, program, code=1)
-    assert "tell() would connect to 127.0.0.2 (quiet.py, line 8)" in told
-    assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in told
+    output = flow("rehearse", "--against", program, program, code=1)
+    assert "tell() would connect to 127.0.0.2 (quiet.py, line 8)" in output
+    assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in output
 
 
 @pytest.mark.slow
@@ -305,12 +322,12 @@ def test_dry_run_counts_dead_letters_without_storing_them(tmp_path: Path) -> Non
     old.write_text(
         "from flowyarn.datastream import StreamExecutionEnvironment\n"
         "env = StreamExecutionEnvironment.get_execution_environment()\n"
-        "env.from_collection([1, 2, 2, 3]).map(lambda one: 0 // one).print()\n"
+        "env.from_collection([1, 2, 2, 3]).map(lambda n: 0 // n).print()\n"
         "env.execute('parts')\n"
     )
-    new.write_text(old.read_text().replace("// one", "// (one - 2)"))
-    told = flow("rehearse", "-D", "task.dead-letter.max-records=9", "--against", old, new, code=1)
-    assert re.search(r"^old .* 0\nnew .* 2  2 ZeroDivisionError in Map$", told, re.MULTILINE)
+    new.write_text(old.read_text().replace("// n", "// (n - 2)"))
+    output = flow("rehearse", "-D", "task.dead-letter.max-records=9", "--against", old, new, code=1)
+    assert re.search(r"^old .* 0\nnew .* 2  2 ZeroDivisionError in Map$", output, re.MULTILINE)
     assert find_local("parts") is find_local("parts (rehearsal: new)") is None
 
 
@@ -333,7 +350,7 @@ def test_repeated_kafka_replays_stop_at_the_same_end_offsets_despite_new_records
     builder = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)
     source = builder.set_value_only_deserializer(SimpleStringSchema()).build()
 
-    def read(one: KafkaSource, savepoint: str = "") -> tuple[list[str], str]:
+    def read(kafka_source: KafkaSource, savepoint: str = "") -> tuple[list[str], str]:
         """Return the records of a replay, or two records of the unbounded source and a
         savepoint.
         """
@@ -345,24 +362,26 @@ def test_repeated_kafka_replays_stop_at_the_same_end_offsets_despite_new_records
             configuration.set_string(ignores, "true")
         env = StreamExecutionEnvironment.get_execution_environment(configuration)
         env.set_parallelism(1)
-        stream = env.from_source(one, WatermarkStrategy.no_watermarks(), "kafka").uid("kafka")
+        stream = env.from_source(kafka_source, WatermarkStrategy.no_watermarks(), "kafka").uid(
+            "kafka"
+        )
         results = stream.execute_and_collect()
-        if one is not source:
+        if kafka_source is not source:
             with results:
                 return sorted(results), ""
-        found = [next(results), next(results)]
+        values = [next(results), next(results)]
         client = results._client  # type: ignore[attr-defined]
         path = client.trigger_savepoint(str(tmp_path)).result()
         results.close()
-        return sorted(found), path
+        return sorted(values), path
 
-    found, savepoint = read(source)
-    assert found == ["a", "b"]
+    values, savepoint = read(source)
+    assert values == ["a", "b"]
     kafka.write(topic, list("cd"), partition=0)
     kafka.write(topic, list("e"), partition=1)
     ends: dict[str, Any] = {}
-    again = source.bounded_replay(ends)
+    replay = source.bounded_replay(ends)
     kafka.write(topic, list("fg"), partition=0)
     kafka.write(topic, list("h"), partition=1)
-    assert read(again, savepoint)[0] == ["c", "d", "e"]
+    assert read(replay, savepoint)[0] == ["c", "d", "e"]
     assert read(source.bounded_replay(ends))[0] == ["a", "b", "c", "d", "e"]

@@ -19,7 +19,7 @@ from dataclasses import replace
 from typing import Final
 
 from .dimensions import DIMENSIONS, planted_difference
-from .planted import RELATIONS, found
+from .planted import RELATIONS, detect_bug
 from .queries import KINDS
 from .smallest import Difference, smallest
 from .tables import SOURCES
@@ -38,7 +38,7 @@ def main() -> int:
         return _run_dimension(arguments)
     if arguments.planted:
         return _print_planted(arguments.seed)
-    wanted = Wanted(
+    options = Wanted(
         kinds=arguments.kind or tuple(KINDS),
         sources=arguments.source or (),
         parallelism=arguments.parallelism,
@@ -53,17 +53,17 @@ def main() -> int:
     until = time.monotonic() + arguments.seconds
     with suppress(KeyboardInterrupt):  # still print the summary of the results so far
         while runs < arguments.runs and time.monotonic() < until:
-            trial = Trial(seed, wanted)
+            trial = Trial(seed, options)
             # A race condition may need several attempts and concurrent queries to reproduce.
-            asked = [*trial.asked(arguments.only or ())] * (_TRIES if arguments.only else 1)
-            runs += max(1, len(asked))
-            for one, word, told in judged(trial, asked):
-                counts[one.kind][word] += 1
+            cases = [*trial.asked(arguments.only or ())] * (_TRIES if arguments.only else 1)
+            runs += max(1, len(cases))
+            for case, word, detail in judged(trial, cases):
+                counts[case.kind][word] += 1
                 if word == "wrong" or word == "refused" and arguments.refused:
-                    print(f"{_again(arguments, seed, one.number)}  # {one.kind}, {trial.setting}")
-                    print(f"  {told[:1000]}", flush=True)
+                    print(f"{_again(arguments, seed, case.number)}  # {case.kind}, {trial.setting}")
+                    print(f"  {detail[:1000]}", flush=True)
                 if word == "wrong" and arguments.smallest:
-                    _print_smallest(trial, one, told, arguments.smallest)
+                    _print_smallest(trial, case, detail, arguments.smallest)
                     break
             seed += 1
             if arguments.only:
@@ -166,25 +166,25 @@ def _again(arguments: argparse.Namespace, seed: int, number: int) -> str:
     for option, value in vars(arguments).items():
         if value and option not in _RUNNER_OPTIONS:
             values = value if isinstance(value, list) else [value]
-            shaping.append(f"--{option} {' '.join([shlex.quote(str(one)) for one in values])}")
+            shaping.append(f"--{option} {' '.join([shlex.quote(str(value)) for value in values])}")
     return " ".join(
         ["scripts/random-sql", *shaping, f"--seed {seed} --only {number} --smallest 60"]
     )
 
 
-def _print_smallest(trial: Trial, asked: Asked, told: str, seconds: float) -> None:
+def _print_smallest(trial: Trial, case: Asked, detail: str, seconds: float) -> None:
     views = {name: view.sql for name, view in trial.views.items()}
-    query = replace(asked.query, sql=asked.query.sql.with_views(views))
-    print(smallest(Difference(query, trial.tables, told), trial.setting, seconds), flush=True)
+    query = replace(case.query, sql=case.query.sql.with_views(views))
+    print(smallest(Difference(query, trial.tables, detail), trial.setting, seconds), flush=True)
 
 
 def _print_planted(seed: int) -> int:
     missed = 0
     for relation, (_, entries) in RELATIONS.items():
         for entry in entries.split():
-            told = found(relation, entry, seed)
-            missed += not told
-            print(f"{relation.__name__:16}{entry:8}{told[:200] or 'NOT FOUND'!r}", flush=True)
+            detail = detect_bug(relation, entry, seed)
+            missed += not detail
+            print(f"{relation.__name__:16}{entry:8}{detail[:200] or 'NOT FOUND'!r}", flush=True)
     return int(missed > 0)
 
 

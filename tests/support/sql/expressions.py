@@ -127,12 +127,12 @@ class Expressions:
             forms += _COMMON
         form = self.chance.choice(forms)
         text, duck = (form, "") if isinstance(form, str) else form
-        some = self.chance.choice(["int", "text", "dec", "float", "time"])
-        types = {"same": kind, "some": some}
+        any_kind = self.chance.choice(["int", "text", "dec", "float", "time"])
+        types = {"same": kind, "some": any_kind}
         parts = {}
         for name in fields(text):
-            wanted = name.rstrip("2")
-            parts[name] = self.expression(scope, types.get(wanted, wanted), depth - 1)
+            base_kind = name.rstrip("2")
+            parts[name] = self.expression(scope, types.get(base_kind, base_kind), depth - 1)
         return Piece(kind, text, parts, duck)
 
     def aggregate(self, scope: Scope, *, plain: bool = False) -> Piece:

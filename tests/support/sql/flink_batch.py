@@ -29,8 +29,8 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
     """Yield the kind of each random query and its difference, which is empty if it is right."""
     from tests.flink.engines import ERROR, Flink, Flowyarn
 
-    wanted = Wanted(_KINDS, sources=["file"], streaming=False, rows=25, queries=queries)
-    trial = Trial(seed, wanted)
+    options = Wanted(_KINDS, sources=["file"], streaming=False, rows=25, queries=queries)
+    trial = Trial(seed, options)
     views = {name: view.sql for name, view in trial.views.items()}
     settings = {"parallelism.default": str(trial.setting.parallelism)}
     with tempfile.TemporaryDirectory(prefix="fy-sql-") as directory, closing(Flink()) as flink:
@@ -38,8 +38,8 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
         recorder: Any = SimpleNamespace(execute_sql=statements.append)
         for table in trial.tables:
             replace(table, file_format="json").declare(recorder, recorder, Path(directory))
-        for asked in trial.asked():
-            sql = _without_user_functions(asked.query.sql.with_views(views).sql())
+        for case in trial.asked():
+            sql = _without_user_functions(case.query.sql.with_views(views).sql())
             with redirect_stdout(StringIO()):
                 expected = flink.rows(*statements, f"SELECT * FROM {sql}", batch=True)
             if expected == ERROR:
@@ -50,7 +50,7 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
             )
             outcome = Outcome(failed=ERROR) if rows == ERROR else Outcome(_content(rows))
             text = outcome.difference(_content(expected))
-            yield asked.kind, text and f"{text}\n  {sql}"
+            yield case.kind, text and f"{text}\n  {sql}"
 
 
 def _without_user_functions(sql: str) -> str:

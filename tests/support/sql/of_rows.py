@@ -238,7 +238,7 @@ def table_functions(make: Queries, depth: int) -> Rows | None:
         return None
     join, on = make.chance.choice([("JOIN", ""), ("LEFT JOIN", " ON TRUE")])
     items = [*make.computed({a: rows}), ("s9", piece("text", f"{b}.letter"))]
-    kept = special_of(replace(rows, columns=tuple([c for c in rows.columns if c != "id"])), a)
+    special = special_of(replace(rows, columns=tuple([c for c in rows.columns if c != "id"])), a)
     call = "letters({text})) AS {b}(letter)"
     flink = ", LATERAL TABLE(" + call if not on else f" {join} LATERAL TABLE({call}{on}"
     duck = (
@@ -249,11 +249,11 @@ def table_functions(make: Queries, depth: int) -> Rows | None:
         "rows",
         f"(SELECT {{items}} FROM {{rows}} AS {a}{flink.replace('{b}', b)})",
         f"(SELECT {{items}} FROM {{rows}} AS {a}{duck})",
-        items=shown([*kept, *items]),
+        items=shown([*special, *items]),
         rows=rows.sql,
         text=text,
     )
-    columns = tuple([name for name, _ in [*kept, *items]])
+    columns = tuple([name for name, _ in [*special, *items]])
     return Rows(sql, columns, rows.updating, timed=rows.timed)
 
 

@@ -101,6 +101,6 @@ def _source(make: Queries, outer: Scope, levels: int) -> tuple[Scope, Piece]:
 
 def _comparison(make: Queries, inner: Scope, outer: Scope) -> Piece:
     kind = make.chance.choice(["int", "int", "text", "dec"])
-    one, other = make.expression(inner, kind, 0), make.expression(outer, kind, 0)
+    first, other = make.expression(inner, kind, 0), make.expression(outer, kind, 0)
     text = f"({{one}} {make.chance.choice(_COMPARISONS)} {{other}})"
-    return piece("bool", text, one=one, other=other)
+    return piece("bool", text, one=first, other=other)

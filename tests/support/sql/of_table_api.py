@@ -113,9 +113,9 @@ class _Programs:
         text, duck = "{rows}.distinct()", "(SELECT DISTINCT * FROM {rows})"
         return Rows(Piece("program", text, {"rows": rows.sql}, duck), rows.columns)
 
-    def _aggregates(self, rows: Rows, taken: list[str]) -> Items:
+    def _aggregates(self, rows: Rows, used_names: list[str]) -> Items:
         calls = self._chance.choices(_AGGREGATES, k=2)
-        names = self._make.named([kind for kind, _, _ in calls], taken)
+        names = self._make.named([kind for kind, _, _ in calls], used_names)
         return [
             (name, self._formed(rows, kind, text, duck, 1))
             for name, (kind, text, duck) in zip(names, calls, strict=True)
@@ -168,12 +168,12 @@ class _Programs:
             other,
             [(new, piece("name", f"col('{old}')", old)) for old, new in pairs],
         )
-        kept = [name for name in rows.columns if name not in SPECIAL]
+        ordinary = [name for name in rows.columns if name not in SPECIAL]
         left = _of(
             "{rows}.select({items})",
             "(SELECT {items} FROM {rows})",
             rows,
-            [(name, piece("name", f"col('{name}')", name)) for name in kept],
+            [(name, piece("name", f"col('{name}')", name)) for name in ordinary],
         )
         sql = piece(
             "program",

@@ -39,7 +39,7 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
     Each name is paired with the difference, which is empty if the result is right.
     """
     streaming = seed % 2 == 0
-    wanted = Wanted(
+    options = Wanted(
         kinds=_KINDS,
         sources=(*_SOURCES, *["changes"] * 2 * streaming),
         parallelism=2 if seed % 5 == 0 else 1,
@@ -47,15 +47,15 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
         rows=25,
         queries=queries,
     )
-    trial = Trial(seed, wanted)
-    asked = list(trial.asked())
-    outcomes = dict(zip([query.number for query in asked], trial.run(asked), strict=True))
-    asked = [query for query in asked if not outcomes[query.number].refused]
-    effective, broken_traits = _effective_rules(trial, asked)
-    for query in asked:
+    trial = Trial(seed, options)
+    cases = list(trial.asked())
+    outcomes = dict(zip([query.number for query in cases], trial.run(cases), strict=True))
+    cases = [query for query in cases if not outcomes[query.number].refused]
+    effective, broken_traits = _effective_rules(trial, cases)
+    for query in cases:
         text = outcomes[query.number].difference(query.answer.rows)
         yield "all rules", _located(trial, query, broken_traits[query.number] or text)
-    variants = {"no rules": (RULES, asked), **{rule: ((rule,), effective[rule]) for rule in RULES}}
+    variants = {"no rules": (RULES, cases), **{rule: ((rule,), effective[rule]) for rule in RULES}}
     for name, (rules, affected) in variants.items():
         trial.setting = replace(trial.setting, disabled_rules=tuple(rules))
         for query, outcome in zip(affected, trial.run(affected) if affected else (), strict=True):
@@ -71,15 +71,15 @@ def _located(trial: Trial, query: Asked, difference: str) -> str:
 
 
 def _effective_rules(
-    trial: Trial, asked: Sequence[Asked]
+    trial: Trial, cases: Sequence[Asked]
 ) -> tuple[dict[str, list[Asked]], dict[int, str]]:
     """Return the queries whose plan each rule changes, and the trait that each query has lost."""
     effective: dict[str, list[Asked]] = {rule: [] for rule in RULES}
-    broken = dict.fromkeys([query.number for query in asked], "")
+    broken = dict.fromkeys([query.number for query in cases], "")
     views = {name: view.sql for name, view in trial.views.items()}
     with planning_session(trial.tables, views, trial.setting) as session:
         settings = session.get_config().settings
-        for query in asked:
+        for query in cases:
             try:
                 relation = table_of(session, query.query.sql)._relation
                 optimized = Optimizer(settings).optimized(relation)

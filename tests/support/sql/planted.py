@@ -61,7 +61,7 @@ def _times(relation: Relation, traits: Traits) -> Traits | None:
 
 def _window(relation: Relation, traits: Traits) -> Traits | None:
     """Claim that the output retains the window of an input."""
-    window = next((given.window for given in relation.inputs if given.window is not None), None)
+    window = next((source.window for source in relation.inputs if source.window is not None), None)
     if traits.window is not None or window is None or window.end >= len(relation.fields):
         return None
     names = [relation.names[place] for place in (window.start, window.end)]
@@ -114,7 +114,7 @@ def planted(relation: type[Relation], entry: str) -> Iterator[None]:
         relation.traits = usual  # type: ignore[method-assign]
 
 
-def found(relation: type[Relation], entry: str, seed: int = 1, queries: int = 500) -> str:
+def detect_bug(relation: type[Relation], entry: str, seed: int = 1, queries: int = 500) -> str:
     """Return the failure that reveals an injected bug, or an empty string if it goes undetected.
 
     Args:
@@ -123,19 +123,19 @@ def found(relation: type[Relation], entry: str, seed: int = 1, queries: int = 50
         seed: The first seed.
         queries: The maximum number of queries to run.
     """
-    wanted = Wanted(
+    options = Wanted(
         kinds=RELATIONS[relation][0], streaming=True, proven=True, parallelism=2, queries=10
     )
     with planted(relation, entry):
         while queries > 0:
-            trial = Trial(seed, wanted)
-            asked = [*trial.asked()]
+            trial = Trial(seed, options)
+            cases = [*trial.asked()]
             try:
-                outcomes = trial.run(asked, together=True)
+                outcomes = trial.run(cases, together=True)
             except FlowyarnError as error:
                 return f"seed {seed}: {error}"
-            for one, outcome in zip(asked, outcomes, strict=True):
-                if told := outcome.difference(one.answer.rows):
-                    return f"seed {seed}, {one.kind}: {told}"
-            seed, queries = seed + 1, queries - max(1, len(asked))
+            for case, outcome in zip(cases, outcomes, strict=True):
+                if detail := outcome.difference(case.answer.rows):
+                    return f"seed {seed}, {case.kind}: {detail}"
+            seed, queries = seed + 1, queries - max(1, len(cases))
     return ""

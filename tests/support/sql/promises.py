@@ -112,8 +112,8 @@ class Look(ProcessFunction):
         self._look_at_rows(row, comes=kind in (0, 2))
         yield value
 
-    def _fail(self, what: str, row: Record) -> None:
-        raise BrokenPromiseError(f"{what}: {row} of {self._promise.relation}")
+    def _fail(self, violation: str, row: Record) -> None:
+        raise BrokenPromiseError(f"{violation}: {row} of {self._promise.relation}")
 
     def _look_at_times(self, row: Record, watermark: int) -> None:
         for column, kind in self._promise.traits.times.items():

@@ -102,13 +102,13 @@ class Queries(Expressions):
 
     # ---------------------------------------------------------------------- parts of a query
 
-    def named(self, kinds: Sequence[str], taken: Sequence[str] = ()) -> list[str]:
-        """Return names for new columns of the given types, avoiding the names in `taken`."""
-        names = [*taken]
+    def named(self, kinds: Sequence[str], used_names: Sequence[str] = ()) -> list[str]:
+        """Return names for new columns of the given types, avoiding the names in `used_names`."""
+        names = [*used_names]
         for kind in kinds:
             letter = LETTERS[kind]
             names.append(next(name for n in range(99) if (name := f"{letter}{n}") not in names))
-        return names[len(taken) :]
+        return names[len(used_names) :]
 
     def computed(self, scope: Scope, least: int = 1) -> Items:
         """Return `least` or more random computed columns."""
@@ -117,10 +117,12 @@ class Queries(Expressions):
         columns = [self.expression(scope, kind) for kind in kinds]
         return list(zip(self.named(kinds), columns, strict=True))
 
-    def aggregates(self, scope: Scope, taken: Sequence[str] = (), *, plain: bool = False) -> Items:
+    def aggregates(
+        self, scope: Scope, used_names: Sequence[str] = (), *, plain: bool = False
+    ) -> Items:
         """Return one to three named aggregate calls. See `aggregate`."""
         calls = [self.aggregate(scope, plain=plain) for _ in range(self.chance.randrange(1, 4))]
-        return list(zip(self.named([call.kind for call in calls], taken), calls, strict=True))
+        return list(zip(self.named([call.kind for call in calls], used_names), calls, strict=True))
 
     def keys(self, scope: Scope, most: int = 2) -> Items:
         """Return up to `most` grouping columns, possibly none."""
@@ -140,13 +142,15 @@ class Queries(Expressions):
         """Return an equi-join condition, which may have an extra predicate if `more` is true."""
         for kind in self.chance.sample(["int", "int", "text", "dec", "bool"], 5):
             mixed = kind == "int" and self.maybe(0.2)
-            one, other = self.column(left, kind), self.column(right, "dec" if mixed else kind)
-            if one is None or other is None:
+            first, other = self.column(left, kind), self.column(right, "dec" if mixed else kind)
+            if first is None or other is None:
                 continue
             if more and self.maybe(0.3):
                 both = self.expression({**left, **right}, "bool")
-                return piece("bool", "{one} = {other} AND {both}", one=one, other=other, both=both)
-            return piece("bool", "{one} = {other}", one=one, other=other)
+                return piece(
+                    "bool", "{one} = {other} AND {both}", one=first, other=other, both=both
+                )
+            return piece("bool", "{one} = {other}", one=first, other=other)
         return None
 
     def order(self, rows: Rows, alias: str, columns: Sequence[str]) -> str:
@@ -162,8 +166,8 @@ class Queries(Expressions):
         numbers = [f"CAST({alias}.{column} AS DOUBLE)" for column in values if column[0] == "i"]
         if len(numbers) > 1 and self.maybe(0.15):
             # 0 / 0 is NaN, which sorts as the greatest value.
-            one, other = self.chance.sample(numbers, 2)
-            ways.insert(0, f"{one} / {other} {self.chance.choice(['ASC', 'DESC'])} NULLS LAST")
+            dividend, other = self.chance.sample(numbers, 2)
+            ways.insert(0, f"{dividend} / {other} {self.chance.choice(['ASC', 'DESC'])} NULLS LAST")
         return ", ".join(ways)
 
 

@@ -60,11 +60,11 @@ class Outcome:
 
 def _near(row: tuple[Any, ...], other: tuple[Any, ...]) -> bool:
     return all(
-        one == two
-        or isinstance(one, float)
-        and isinstance(two, float)
-        and math.isclose(one, two, rel_tol=_NEAR, abs_tol=_NEAR)
-        for one, two in zip(row, other, strict=True)
+        first == second
+        or isinstance(first, float)
+        and isinstance(second, float)
+        and math.isclose(first, second, rel_tol=_NEAR, abs_tol=_NEAR)
+        for first, second in zip(row, other, strict=True)
     )
 
 

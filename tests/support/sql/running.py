@@ -85,7 +85,7 @@ def run(
             return [Outcome(failed=f"{type(error).__name__}: {error}")]
         half = len(queries) // 2
         parts = queries[:half], queries[half:]
-        return [one for part in parts for one in run(tables, views, part, setting, sinks)]
+        return [outcome for part in parts for outcome in run(tables, views, part, setting, sinks)]
 
 
 def run_together(
@@ -245,5 +245,5 @@ class _Job:
             except FlowyarnError as error:
                 self.refused[number] = Outcome(refused=str(error))
             except Exception as error:  # a bug in flowyarn
-                told = f"{type(error).__name__} during planning: {error}"
-                self.refused[number] = Outcome(failed=told)
+                message = f"{type(error).__name__} during planning: {error}"
+                self.refused[number] = Outcome(failed=message)

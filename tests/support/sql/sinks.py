@@ -116,7 +116,9 @@ class Lines:
             self._changes[number], key=lambda change: (change.part, change.attempt, change.place)
         )
         if query.key:
-            return Outcome(last_rows([(one.kind, plain(one.row)) for one in changes], query.key))
+            return Outcome(
+                last_rows([(change.kind, plain(change.row)) for change in changes], query.key)
+            )
         outcome, rows = Outcome(), Counter[tuple[Any, ...]]()
         there = Counter[tuple[Any, ...]]()
         is_whole = len({change.part for change in changes}) < 2

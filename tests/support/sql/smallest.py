@@ -28,7 +28,7 @@ class Difference:
 
     query: Query
     tables: Sequence[Table]
-    told: str
+    detail: str
 
     def __str__(self) -> str:
         used = [table for table in self.tables if table.name in self.query.sql.sql()]
@@ -40,7 +40,7 @@ class Difference:
                 if len(table.records) < 15
             ]
         )
-        return f"  {self.query.sql.sql()}\n{key}{rows}\n  {self.told}"
+        return f"  {self.query.sql.sql()}\n{key}{rows}\n  {self.detail}"
 
 
 def _written(record: Sequence[object]) -> str:
@@ -56,10 +56,10 @@ def smallest(difference: Difference, setting: Setting, seconds: float) -> Differ
         seconds: The time limit in seconds.
     """
     until = time.monotonic() + seconds
-    found: Difference | None = difference
-    while found is not None and time.monotonic() < until:
-        difference = found
-        found = _smaller_query(difference, setting, until)
+    smaller_difference: Difference | None = difference
+    while smaller_difference is not None and time.monotonic() < until:
+        difference = smaller_difference
+        smaller_difference = _smaller_query(difference, setting, until)
     for share in (2, 4, 8, 16):
         for place in range(len(difference.tables)):
             difference = _fewer_rows(difference, setting, place, share, until)
@@ -69,13 +69,15 @@ def smallest(difference: Difference, setting: Setting, seconds: float) -> Differ
 def _smaller_query(difference: Difference, setting: Setting, until: float) -> Difference | None:
     size = difference.query.sql.size
     texts = {smaller.sql(): smaller for smaller in difference.query.sql.reductions()}
-    smaller = sorted([one for one in texts.values() if one.size < size], key=lambda one: one.size)
+    smaller = sorted(
+        [text for text in texts.values() if text.size < size], key=lambda candidate: candidate.size
+    )
     for start in range(0, len(smaller), _AT_ONCE):
         if time.monotonic() > until:
             return None
-        found = _first(smaller[start : start + _AT_ONCE], difference.tables, setting)
-        if found is not None:
-            return found
+        smaller_difference = _first(smaller[start : start + _AT_ONCE], difference.tables, setting)
+        if smaller_difference is not None:
+            return smaller_difference
     return None
 
 
@@ -84,22 +86,22 @@ def _first(
 ) -> Difference | None:
     """Return the first query whose result differs from DuckDB's, or `None`."""
     duck = Expected(tables, {})
-    asked = []
+    cases = []
     for sql in queries:
         answer = duck.answer(sql)
         if answer is None:
             continue
         key = () if setting.accepts == "CHANGES" else primary_key(answer, Random(1))
         if key is not None:
-            asked.append((Query(sql, key), answer))
-    if not asked:
+            cases.append((Query(sql, key), answer))
+    if not cases:
         return None
     # Races between subtasks are intermittent, so run parallel queries twice.
-    asked *= 1 if setting.parallelism == 1 else 2
-    outcomes = run(tables, {}, [query for query, _ in asked], setting)
-    for (query, answer), outcome in zip(asked, outcomes, strict=True):
-        if told := outcome.difference(answer.rows):
-            return Difference(query, tables, told)
+    cases *= 1 if setting.parallelism == 1 else 2
+    outcomes = run(tables, {}, [query for query, _ in cases], setting)
+    for (query, answer), outcome in zip(cases, outcomes, strict=True):
+        if detail := outcome.difference(answer.rows):
+            return Difference(query, tables, detail)
     return None
 
 
@@ -114,9 +116,9 @@ def _fewer_rows(
     while start < len(table.records) and time.monotonic() < until:
         fewer = replace(table, records=[*table.records[:start], *table.records[start + size :]])
         tables = [*difference.tables[:place], fewer, *difference.tables[place + 1 :]]
-        found = _first([difference.query.sql], tables, setting)
-        if found is None:
+        smaller_difference = _first([difference.query.sql], tables, setting)
+        if smaller_difference is None:
             start += size
         else:
-            difference, table = found, fewer
+            difference, table = smaller_difference, fewer
     return difference

@@ -195,9 +195,9 @@ class Table:
         for column, types in COLUMNS.items():
             schema.column(column, types[0])
         changing = self.source == "changes"
-        given = [*history(records, Random(name))] if changing else records
-        stream = env.from_collection(given, _STREAM)
-        function = slowly(len(given))
+        elements = [*history(records, Random(name))] if changing else records
+        stream = env.from_collection(elements, _STREAM)
+        function = slowly(len(elements))
         if function is not None:
             stream = stream.map(function, _STREAM).set_parallelism(1)
         if changing:
@@ -262,9 +262,9 @@ def history(records: Sequence[Record], chance: Random) -> Iterator[Row]:
             at, now = at - chance.random() * 6, before
         steps.append((at, RowKind.INSERT, now))
         if chance.random() < 0.3:
-            gone = other(record[0] + 5_000)
-            steps.append((at + 1 + chance.random() * 9, RowKind.DELETE, gone))
-            steps.append((at, RowKind.INSERT, gone))
+            deleted = other(record[0] + 5_000)
+            steps.append((at + 1 + chance.random() * 9, RowKind.DELETE, deleted))
+            steps.append((at, RowKind.INSERT, deleted))
     # For equal times, reverse the list order so that a row is retracted before it is replaced.
     for _, kind, record in sorted(reversed(steps), key=lambda step: step[0]):
         row = Row(*record)

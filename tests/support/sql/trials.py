@@ -81,25 +81,25 @@ class Trial:
         views: The views available to the queries, by name.
     """
 
-    def __init__(self, seed: int, wanted: Wanted) -> None:
+    def __init__(self, seed: int, options: Wanted) -> None:
         self._seed = seed
-        self._wanted = wanted
+        self._options = options
         chance = self._chance("tables")
-        streaming = chance.random() < 0.75 if wanted.streaming is None else wanted.streaming
-        streaming = streaming or wanted.accident != ""
+        streaming = chance.random() < 0.75 if options.streaming is None else options.streaming
+        streaming = streaming or options.accident != ""
         # Draw values even if they are overridden, so that a seed always yields the same tables.
         parallelism = chance.choice(_PARALLELISM)
         accepts = chance.choice(["CHANGES", "UPSERTS", "UPSERTS", "REPLACED"])
-        if wanted.server:
+        if options.server:
             accepts, streaming = "UPSERTS", True
         batching = self._chance("batching")
         self.setting = Setting(
             streaming,
-            wanted.parallelism or parallelism,
-            (wanted.accepts or accepts) if streaming else "CHANGES",
+            options.parallelism or parallelism,
+            (options.accepts or accepts) if streaming else "CHANGES",
             mini_batch=chance.random() < 0.5,
             shared=chance.random() < 0.8,
-            accident=wanted.accident,
+            accident=options.accident,
             proven=self._is_proven(chance.random() < 0.5),
             merges_small_batches=batching.random() < 0.75,
             vectorizes_small_batches=batching.random() < 0.75,
@@ -116,22 +116,22 @@ class Trial:
         self._expected = Expected(self.tables, {name: v.sql for name, v in self.views.items()})
 
     def _is_proven(self, drawn: bool) -> bool:
-        if self._wanted.accident or self._wanted.server:  # subtasks would report different rows
+        if self._options.accident or self._options.server:  # subtasks would report different rows
             return False
-        return drawn if self._wanted.proven is None else self._wanted.proven
+        return drawn if self._options.proven is None else self._options.proven
 
-    def _chance(self, what: object) -> Random:
-        return Random(f"{self._seed} {what}")
+    def _chance(self, purpose: object) -> Random:
+        return Random(f"{self._seed} {purpose}")
 
     def _tables(self, chance: Random) -> list[Table]:
-        count = min(chance.choice([8, 25, 25, 60, 60, 200]), self._wanted.rows)
+        count = min(chance.choice([8, 25, 25, 60, 60, 200]), self._options.rows)
         changes = chance.random() < 0.3
         tables = []
         for number in (1, 2, 3):
             sources = [*SOURCES, *["changes"] * 12 * changes] if self.setting.streaming else SOURCES
             source, form = chance.choice(sources), chance.choice(["json", "parquet"])
-            if wanted := self._wanted.sources or _SLOW * bool(self._wanted.accident):
-                source = self._chance(f"source {number}").choice(wanted)
+            if candidates := self._options.sources or _SLOW * bool(self._options.accident):
+                source = self._chance(f"source {number}").choice(candidates)
             records = random_records(chance, number, count + number * 3)
             if source == "values":
                 records = records[:30]
@@ -154,8 +154,8 @@ class Trial:
 
     def asked(self, only: Sequence[int] = ()) -> Iterator[Asked]:
         """Yield the queries, restricted to the numbers in `only` if it is not empty."""
-        kinds = self._wanted.kinds
-        for number in only or range(self._wanted.queries):
+        kinds = self._options.kinds
+        for number in only or range(self._options.queries):
             kind, chance = kinds[(number + self._seed) % len(kinds)], self._chance(number)
             make = Queries(
                 chance, self._known, streaming=self.setting.streaming, late=self._in_known_order
@@ -170,20 +170,20 @@ class Trial:
             if key is not None:
                 yield Asked(number, kind, Query(rows.sql, key), answer)
 
-    def run(self, asked: Sequence[Asked], *, together: bool = False) -> list[Outcome]:
+    def run(self, cases: Sequence[Asked], *, together: bool = False) -> list[Outcome]:
         """Run the queries and return their outcomes; see `run` and `run_together`."""
         views = {name: view.sql for name, view in self.views.items()}
-        queries, sinks = [one.query for one in asked], None
-        if self._wanted.server:
+        queries, sinks = [case.query for case in cases], None
+        if self._options.server:
             from .servers import SERVERS
 
-            sinks = SERVERS[self._wanted.server]()
+            sinks = SERVERS[self._options.server]()
         way = run_together if together else run
         return way(self.tables, views, queries, self.setting, sinks)
 
 
-def judged(trial: Trial, asked: Sequence[Asked]) -> Iterator[tuple[Asked, str, str]]:
+def judged(trial: Trial, cases: Sequence[Asked]) -> Iterator[tuple[Asked, str, str]]:
     """Run the queries and yield each with its verdict (`right`, `wrong`, `refused`) and reason."""
-    for one, outcome in zip(asked, trial.run(asked), strict=True):
-        told = outcome.refused or outcome.difference(one.answer.rows)
-        yield one, "refused" if outcome.refused else "wrong" if told else "right", told
+    for case, outcome in zip(cases, trial.run(cases), strict=True):
+        detail = outcome.refused or outcome.difference(case.answer.rows)
+        yield case, "refused" if outcome.refused else "wrong" if detail else "right", detail

@@ -58,7 +58,7 @@ class EnumeratorContext:
 
 
 class ReaderContext:
-    """A fake `SourceReaderContext`; `asked` counts the split requests."""
+    """A fake `SourceReaderContext`; `split_requests` counts the split requests."""
 
     def __init__(self, parallelism=1, subtask_index=0, columns=False):
         self.parallelism = parallelism
@@ -70,11 +70,11 @@ class ReaderContext:
         self.prefers_columns = columns
         self.prefers_rows = not columns
         self.fields_read = None
-        self.asked = 0
+        self.split_requests = 0
         self.woken = threading.Event()
 
     def send_split_request(self):
-        self.asked += 1
+        self.split_requests += 1
 
     def wake(self):
         self.woken.set()
@@ -198,8 +198,8 @@ class WriterContext:
 
     def advance(self, by_ms):
         self.clock.advance(by_ms)
-        due = [one for one in self.timers if one[0] <= self.clock.now_ms()]
-        self.timers = [one for one in self.timers if one not in due]
+        due = [timer for timer in self.timers if timer[0] <= self.clock.now_ms()]
+        self.timers = [timer for timer in self.timers if timer not in due]
         for _, action in due:
             action()
 
@@ -265,10 +265,10 @@ def executor():
 @pytest.fixture
 def context(executor, monkeypatch):
     """Install the context that creates execution environments. Tests may modify it."""
-    made = ContextEnvironment(target="local", configuration_complete=True, executor=executor)
+    context = ContextEnvironment(target="local", configuration_complete=True, executor=executor)
     monkeypatch.setattr(context_module, "_context", None)
-    set_context(made)
-    yield made
+    set_context(context)
+    yield context
     set_context(None)
 
 

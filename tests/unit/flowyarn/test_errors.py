@@ -26,9 +26,9 @@ def test_only_usage_error_has_an_exit_code_other_than_1():
 
 def test_errors_survive_pickling():
     error = JobFailedError("m", detail="d", hint="h", cause_traceback="t", task="Map (1/2)")
-    again = pickle.loads(pickle.dumps(error))
-    assert str(again) == str(error)
-    assert (again.cause_traceback, again.task) == ("t", "Map (1/2)")
+    copy = pickle.loads(pickle.dumps(error))
+    assert str(copy) == str(error)
+    assert (copy.cause_traceback, copy.task) == ("t", "Map (1/2)")
 
 
 def test_task_cancelled_is_not_a_subclass_of_exception():

@@ -24,8 +24,8 @@ from flowyarn.system.error_text import program_traceback
 def test_import_of_unsupported_pyflink_module_is_explained(line: str, message: str) -> None:
     with pytest.raises(ModuleNotFoundError, match=message) as raised:
         exec(compile(line, "job.py", "exec"), {})
-    shown = program_traceback(raised.value).splitlines()
-    assert [one for one in shown if "File" in one][-1] == '  File "job.py", line 1, in <module>'
+    lines = program_traceback(raised.value).splitlines()
+    assert [line for line in lines if "File" in line][-1] == '  File "job.py", line 1, in <module>'
 
 
 @pytest.mark.parametrize(

@@ -84,13 +84,13 @@ ABSENT = {
 def find(name: str) -> tuple[Any, Any]:
     """Return flowyarn's object for a PyFlink name, and the module or class that owns it."""
     module, _, path = name.replace("pyflink", "flowyarn", 1).partition(":")
-    owner = found = importlib.import_module(module)
+    owner = member = importlib.import_module(module)
     for part in path.split("."):
-        owner, found = found, getattr(found, part)
-    return found, owner
+        owner, member = member, getattr(member, part)
+    return member, owner
 
 
-def difference(function: Any, owner: Any, name: str, wanted: str, module: str) -> str | None:
+def difference(function: Any, owner: Any, name: str, signature: str, module: str) -> str | None:
     """Describe how `function` is incompatible with PyFlink's signature, or return None.
 
     Additional parameters are allowed.
@@ -100,14 +100,14 @@ def difference(function: Any, owner: Any, name: str, wanted: str, module: str) -
     if inspect.isclass(owner) and have and have[0].name == "self":
         have = have[1:]
     # Default values may refer to names in the module.
-    pyflinks = eval(f"lambda {wanted[1:-1]}: None", vars(importlib.import_module(module)))
-    for index, theirs in enumerate(inspect.signature(pyflinks).parameters.values()):
-        if theirs.name.startswith(("j_", "jvm")):
+    pyflinks = eval(f"lambda {signature[1:-1]}: None", vars(importlib.import_module(module)))
+    for index, reference in enumerate(inspect.signature(pyflinks).parameters.values()):
+        if reference.name.startswith(("j_", "jvm")):
             continue
         ours = have[index] if index < len(have) else None
-        if ours is None or (ours.name, ours.kind) != (theirs.name, theirs.kind):
+        if ours is None or (ours.name, ours.kind) != (reference.name, reference.kind):
             return f"parameter {index} is {ours}"
-        if theirs.default is not theirs.empty and ours.default != theirs.default:
+        if reference.default is not reference.empty and ours.default != reference.default:
             return f"the default of {ours.name} is {ours.default!r}"
     return None
 
@@ -122,18 +122,18 @@ def test_pyflink_names_exist_with_compatible_signatures(module: str) -> None:
         return  # the whole module is absent
     wrong = []
     owner_module = module.replace("pyflink", "flowyarn", 1)
-    for name, wanted in NAMES.items():
+    for name, signature in NAMES.items():
         if not name.startswith(f"{module}:") or _is_absent(name):
             continue
         try:
-            found, owner = find(name)
+            member, owner = find(name)
         except AttributeError:
-            wrong.append(f"{name}{wanted} is missing")
+            wrong.append(f"{name}{signature} is missing")
             continue
-        if wanted and (
-            why := difference(found, owner, name.rpartition(".")[2], wanted, owner_module)
+        if signature and (
+            mismatch := difference(member, owner, name.rpartition(".")[2], signature, owner_module)
         ):
-            wrong.append(f"{name}{wanted}: {why}")
+            wrong.append(f"{name}{signature}: {mismatch}")
     assert wrong == []
 
 
@@ -142,34 +142,36 @@ def test_packages_export_pyflink_names(package: str) -> None:
     exported = importlib.import_module(f"flowyarn.{package}").__all__
     begin = f"pyflink.{package}:"
     assert {
-        one.removeprefix(begin) for one in NAMES if one.startswith(begin) and not _is_absent(one)
+        name.removeprefix(begin)
+        for name in NAMES
+        if name.startswith(begin) and not _is_absent(name)
     } <= set(exported)
 
 
 def test_expression_has_pyflink_methods() -> None:
     begin, missing = "pyflink.table.expression:Expression.", []
-    for name in [one.removeprefix(begin) for one in NAMES if one.startswith(begin)]:
+    for name in [name.removeprefix(begin) for name in NAMES if name.startswith(begin)]:
         if name in ("start", "end", "rowtime", "proctime"):
             value = col("window")
         else:
             value = lit(7) if name.rstrip("s") in UNITS else col("a").sum
         try:
-            found = getattr(value, name)
+            attribute = getattr(value, name)
         except ProgramError:
             missing.append(name)
         else:  # an unknown name would be treated as a row field
-            assert not isinstance(getattr(found, "node", None), FieldOf) or name == "get"
+            assert not isinstance(getattr(attribute, "node", None), FieldOf) or name == "get"
     assert missing == ["flatten"]
 
 
 def test_data_types_has_pyflink_methods() -> None:
     begin = "pyflink.table.types:DataTypes."
-    names = {one.removeprefix(begin) for one in NAMES if one.startswith(begin)}
-    assert [one for one in names if not hasattr(DataTypes, one)] == []
+    names = {name.removeprefix(begin) for name in NAMES if name.startswith(begin)}
+    assert [name for name in names if not hasattr(DataTypes, name)] == []
 
 
 def test_every_entry_in_the_list_of_omitted_apis_matches_a_real_pyflink_name() -> None:
-    assert [one for one in ABSENT if not any(name.startswith(one) for name in NAMES)] == []
+    assert [prefix for prefix in ABSENT if not any(name.startswith(prefix) for name in NAMES)] == []
 
 
 def test_unknown_name_raises_attribute_error() -> None:

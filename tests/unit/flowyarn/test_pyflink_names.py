@@ -28,7 +28,7 @@ def standing_in(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_pyflink_imports_resolve_to_flowyarn_modules(
     standing_in: None, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert sum(isinstance(one, PyFlinkNames) for one in sys.meta_path) == 1
+    assert sum(isinstance(finder, PyFlinkNames) for finder in sys.meta_path) == 1
     names: dict[str, object] = {}
     exec("import pyflink.common.types as types; from pyflink.datastream import connectors", names)
     assert names["types"] is flowyarn.common.types

@@ -89,15 +89,15 @@ class CoordinatorDriver:
             case msg.SnapshotCoordinators():
                 return f"cut {' '.join(command.operator_ids)} for {command.checkpoint_id}"
             case msg.Trigger():
-                wish = command.savepoint.request_id if command.savepoint else ""
+                request_id = command.savepoint.request_id if command.savepoint else ""
                 attempts = " ".join(command.attempt_ids)
-                return f"trigger {command.checkpoint_id} in {attempts} {wish}".rstrip()
+                return f"trigger {command.checkpoint_id} in {attempts} {request_id}".rstrip()
             case msg.Publish():
                 parts = [*command.coordinators.values(), *command.snapshots.values()]
                 return f"publish {command.checkpoint_id}: {parts}"
             case msg.Notify():
-                how = "complete" if command.completed else "given up"
-                return f"notify: {command.checkpoint_id} is {how}"
+                outcome = "complete" if command.completed else "given up"
+                return f"notify: {command.checkpoint_id} is {outcome}"
             case msg.Sweep():
                 return f"sweep before {command.checkpoint_id}"
             case msg.SavepointEnded():

@@ -10,7 +10,10 @@ from tests.unit.engine.checkpoint.watched import TASKS, WatchedJob
 
 
 def summaries(history: CheckpointHistory) -> list[tuple[int, str, str]]:
-    return [(one.checkpoint_id, one.status.value, one.failure) for one in history.checkpoints]
+    return [
+        (checkpoint.checkpoint_id, checkpoint.status.value, checkpoint.failure)
+        for checkpoint in history.checkpoints
+    ]
 
 
 def test_pending_checkpoint_reports_current_wait_reason() -> None:
@@ -53,7 +56,7 @@ def test_failed_checkpoints_report_reason() -> None:
         (2, "FAILED", missing),
         (3, "FAILED", "ValueError in Map (2/2)"),
     ]
-    assert [one.duration_ms for one in job.history.checkpoints] == [200, 500, 100]
+    assert [checkpoint.duration_ms for checkpoint in job.history.checkpoints] == [200, 500, 100]
     assert job.history.last_failed is job.history.checkpoints[-1]
     assert (job.history.completed, job.history.failed) == (0, 3)
 
@@ -82,8 +85,8 @@ def test_old_checkpoints_are_evicted_but_counted() -> None:
     job = WatchedJob(shown=2, retained=2)
     for number in range(1, 5):
         job.checkpoint(number, at_ms=number * 1000)
-    assert [one.checkpoint_id for one in job.history.checkpoints] == [3, 4]
-    assert not any(one.discarded for one in job.history.checkpoints)
+    assert [checkpoint.checkpoint_id for checkpoint in job.history.checkpoints] == [3, 4]
+    assert not any(checkpoint.discarded for checkpoint in job.history.checkpoints)
     assert job.history.completed == 4
 
 

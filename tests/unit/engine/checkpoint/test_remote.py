@@ -26,10 +26,10 @@ def test_slow_remote_storage_call_times_out_but_keeps_running_in_the_background(
 class Full(io.BytesIO):
     """A file that fails every write and counts the attempts."""
 
-    asked = 0
+    calls = 0
 
     def write(self, data: object) -> int:
-        self.asked += 1
+        self.calls += 1
         raise ValueError("no space")
 
 
@@ -42,5 +42,5 @@ def test_writer_stops_using_file_after_failure() -> None:
             ClusterError, match="cannot access or modify s3://a/b\nValueError: no space"
         ):
             change()
-    assert full.asked == 1
+    assert full.calls == 1
     assert not full.closed

@@ -53,7 +53,7 @@ def test_restore_fails_if_all_checkpoints_are_damaged() -> None:
 
 
 @pytest.mark.parametrize(
-    ("retention", "kept"),
+    ("retention", "retaining_statuses"),
     [
         (Retention.NO_EXTERNALIZED_CHECKPOINTS, set()),
         (Retention.DELETE_ON_CANCELLATION, {JobStatus.FAILED}),
@@ -61,10 +61,12 @@ def test_restore_fails_if_all_checkpoints_are_damaged() -> None:
     ],
 )
 def test_checkpoint_retention_depends_on_final_job_status(
-    retention: Retention, kept: set[JobStatus]
+    retention: Retention, retaining_statuses: set[JobStatus]
 ) -> None:
     ends = {JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.FAILED}
-    assert {status for status in ends if is_retained_on_termination(status, retention)} == kept
+    assert {
+        status for status in ends if is_retained_on_termination(status, retention)
+    } == retaining_statuses
     assert is_retained_on_termination(JobStatus.SUSPENDED, retention), (
         "a suspended job must retain its checkpoints"
     )

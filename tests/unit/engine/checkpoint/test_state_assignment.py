@@ -15,14 +15,14 @@ MAX_PARALLELISM = 12
 
 def operator(*sections: Iterable[pb.StateSection]) -> pb.OperatorMetadata:
     """Return metadata of an operator whose subtasks wrote these sections."""
-    subtasks = [pb.SubtaskMetadata(sections=one) for one in sections]
+    subtasks = [pb.SubtaskMetadata(sections=section) for section in sections]
     return pb.OperatorMetadata(
         parallelism=len(subtasks), max_parallelism=MAX_PARALLELISM, subtasks=subtasks
     )
 
 
 def keyed(parallelism: int) -> pb.OperatorMetadata:
-    ranges = [key_group_range(one, MAX_PARALLELISM, parallelism) for one in range(parallelism)]
+    ranges = [key_group_range(index, MAX_PARALLELISM, parallelism) for index in range(parallelism)]
     return operator(
         *(
             [
@@ -67,8 +67,8 @@ def test_each_key_group_is_assigned_to_its_owner_once(old: int, new: int) -> Non
 def dealt(operator: pb.OperatorMetadata, parallelism: int) -> list[list[tuple[str, int]]]:
     """Return each subtask's list entries as (previous subtask, entry index) pairs."""
     return [
-        [(share.section.file, item) for share in one.shares for item in share.items or ()]
-        for one in place(operator, parallelism)
+        [(share.section.file, item) for share in placement.shares for item in share.items or ()]
+        for placement in place(operator, parallelism)
     ]
 
 
@@ -108,22 +108,22 @@ def test_rescaling_restores_minimum_watermark() -> None:
     operator = items(0, 0)
     first, second = operator.subtasks
     first.watermark, second.watermark = 5, 3
-    assert [one.watermark for one in place(operator, 2)] == [5, 3]
-    assert [one.watermark for one in place(operator, 3)] == [3, 3, 3]
+    assert [placement.watermark for placement in place(operator, 2)] == [5, 3]
+    assert [placement.watermark for placement in place(operator, 3)] == [3, 3, 3]
     second.watermark = MAX_WATERMARK
-    assert [one.watermark for one in place(operator, 2)] == [5, None]
-    assert [one.watermark for one in place(operator, 1)] == [5]
+    assert [placement.watermark for placement in place(operator, 2)] == [5, None]
+    assert [placement.watermark for placement in place(operator, 1)] == [5]
     second.ClearField("watermark")
-    assert [one.watermark for one in place(operator, 1)] == [None]
+    assert [placement.watermark for placement in place(operator, 1)] == [None]
 
 
 def test_subtask_is_restored_as_finished_only_if_it_inherits_no_unfinished_work() -> None:
     operator = items(0, 0)
     operator.subtasks[0].ended = True
-    assert [one.ended for one in place(operator, 2)] == [True, False]
-    assert [one.ended for one in place(operator, 1)] == [False]
+    assert [placement.ended for placement in place(operator, 2)] == [True, False]
+    assert [placement.ended for placement in place(operator, 1)] == [False]
     operator.subtasks[1].ended = True
-    assert [one.ended for one in place(operator, 3)] == [True] * 3
+    assert [placement.ended for placement in place(operator, 3)] == [True] * 3
 
 
 def test_rocksdb_snapshots_are_restored_before_separately_stored_state_changes() -> None:

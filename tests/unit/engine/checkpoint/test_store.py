@@ -16,9 +16,9 @@ from flowyarn_engine.checkpoint.files import files_of
 @pytest.fixture(params=["disk", "memory"])
 def place(request: pytest.FixtureRequest, tmp_path: Path) -> Place:
     directory = f"memory:/{tmp_path}" if request.param == "memory" else str(tmp_path)
-    made = Place(files_of(directory), directory)
-    made.files.make_directories(directory)
-    return made
+    place = Place(files_of(directory), directory)
+    place.files.make_directories(directory)
+    return place
 
 
 def test_unknown_file_system_scheme_is_rejected() -> None:

@@ -21,10 +21,10 @@ class WatchedJob:
     Checkpoint IDs start at 1, and the checkpoint timeout is 500 ms.
     """
 
-    def __init__(self, shown: int = 10, retained: int = 1) -> None:
+    def __init__(self, history_size: int = 10, retained: int = 1) -> None:
         self.schedule = CheckpointSettings(1000, 500, tolerable_failures=100)
         self.core = CheckpointCoordinator("job", self.schedule, first_id=1)
-        self.history = CheckpointHistory(shown, retained)
+        self.history = CheckpointHistory(history_size, retained)
         self.hear(msg.Started(TASKS, ("s",), {"c": "Files"}, 0, (1, 2)))
 
     def hear(self, *events: msg.Event) -> CheckpointRecord | None:

@@ -29,11 +29,11 @@ class Host:
         self.say = on_message
         self.end = on_end
         self.stopped = False
-        self.told: list[pb.ToSlot] = []
+        self.received: list[pb.ToSlot] = []
 
     def send(self, message: pb.ToSlot) -> None:
         """Record the message."""
-        self.told.append(message)
+        self.received.append(message)
 
     def stop(self, drain: bool) -> None:
         """Record that the host was stopped."""
@@ -54,8 +54,8 @@ def test_restarted_job_ignores_messages_from_its_previous_coordinators() -> None
         factory,
         lambda digest: None,
         events.append,
-        lambda *told: ends.append(told),
-        lambda *said: messages.append(said),
+        lambda *args: ends.append(args),
+        lambda *args: messages.append(args),
     )
     hosts.start(START, pb.StartCoordinators())
     drain = hosts.draining("job", cancelled=True)
@@ -63,14 +63,14 @@ def test_restarted_job_ignores_messages_from_its_previous_coordinators() -> None
     hosts.start(START, pb.StartCoordinators())
     drain()  # too late, because the job is restarting
     old, new = started
-    said = pb.FromSlot(operator_event=pb.OperatorEvent(job_id="job"))
+    event = pb.FromSlot(operator_event=pb.OperatorEvent(job_id="job"))
     ready = pb.FromSlot(coordinators_ready=pb.CoordinatorsReady())
-    old.say(said)
+    old.say(event)
     old.say(ready)
     old.end(None)
     assert old.stopped and not new.stopped and not events and not ends and not messages
-    assert len(new.told) == 1
-    new.say(said)
+    assert len(new.received) == 1
+    new.say(event)
     new.say(ready)
     new.end(failure("SlotLost", "killed"))
     new.end(None)
@@ -99,7 +99,7 @@ def test_cancelled_job_waits_for_commits_until_timeout(
         )
         hosts.start(START, pb.StartCoordinators())
         hosts.draining("job", cancelled=True)()
-        assert started[0].told[-1].shutdown.reason == CANCEL and not started[0].stopped
+        assert started[0].received[-1].shutdown.reason == CANCEL and not started[0].stopped
         reason = await asyncio.wait_for(ended, DEADLINE_S)
         hosts.close()
         return reason

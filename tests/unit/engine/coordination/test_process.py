@@ -94,9 +94,12 @@ def test_jobs_with_the_same_environment_and_no_committer_share_a_coordinator_pro
     def start(name: str, directory: str = "", commits: bool = False) -> JobCoordinatorHost:
         job = pb.JobInformation(job_id=name)
         job.environment.working_directory = directory
-        told = pb.StartSlot(job=job, commits=commits)
+        start = pb.StartSlot(job=job, commits=commits)
         return coordinators(
-            told, lambda _: b"", print, lambda why: ends.append((name, why.message if why else ""))
+            start,
+            lambda _: b"",
+            print,
+            lambda failure: ends.append((name, failure.message if failure else "")),
         )
 
     async def check() -> None:
@@ -104,9 +107,9 @@ def test_jobs_with_the_same_environment_and_no_committer_share_a_coordinator_pro
         start("elsewhere", directory="/other")
         committing = start("committing", commits=True)
         await asyncio.sleep(0)
-        shared, _, alone = launcher.processes
+        shared, _, dedicated = launcher.processes
         committing.stop(drain=False)
-        assert alone.killed  # regardless of any work in progress
+        assert dedicated.killed  # regardless of any work in progress
         first.stop(drain=False)
         assert not shared.killed
         done = pb.FromSlot(from_host=pb.FromHost(host=second.number))

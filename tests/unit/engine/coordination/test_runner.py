@@ -76,18 +76,22 @@ class Host:
 
     def __init__(self, *others: str, **options: Any) -> None:
         Echo.calls = []
-        self.said: list[pb.FromSlot] = []
+        self.sent: list[pb.FromSlot] = []
         self.result: list[bool] = []
         blob = cloudpickle_io.dumps(OperatorBlob(spec=DiscardSpec()), "a spec")
         job = pb.JobInformation(job_id="job")
-        self.runner = runner.CoordinatorRunner(job, {"1": blob}.__getitem__, self.said.append)
+        self.runner = runner.CoordinatorRunner(job, {"1": blob}.__getitem__, self.sent.append)
         self.thread = threading.Thread(target=lambda: self.result.append(self.runner.run()))
         self.thread.start()
         specs = [
             pb.CoordinatorSpec(
-                operator_id=one, name="Source", blob="1", parallelism=2, committables=[b"open"]
+                operator_id=operator_id,
+                name="Source",
+                blob="1",
+                parallelism=2,
+                committables=[b"open"],
             )
-            for one in ("op", *others)
+            for operator_id in ("op", *others)
         ]
         start = pb.StartCoordinators(coordinators=specs, **options)
         self.runner.deliver(pb.ToSlot(start_coordinators=start))
@@ -106,17 +110,17 @@ class Host:
 
     def commit(self, checkpoint_id: int, **committables: list[bytes]) -> None:
         operators = [
-            pb.Committables(operator_id=one, committables=items)
-            for one, items in committables.items()
+            pb.Committables(operator_id=operator_id, committables=items)
+            for operator_id, items in committables.items()
         ]
         commit = pb.Commit(checkpoint_id=checkpoint_id, operators=operators)
         self.runner.deliver(pb.ToSlot(commit=commit))
 
     def end(self, drain: bool = True) -> bool:
-        """Stop the runner and remove its `coordinators_ready` messages from `said`."""
+        """Stop the runner and remove its `coordinators_ready` messages from `sent`."""
         self.runner.stop(drain)
         self.thread.join(DEADLINE_S)
-        self.said = [one for one in self.said if not one.HasField("coordinators_ready")]
+        self.sent = [message for message in self.sent if not message.HasField("coordinators_ready")]
         return self.result[0]
 
 
@@ -144,7 +148,7 @@ def test_operator_events_are_addressed_to_the_running_attempt_of_the_subtask(hos
     host.ready(1, attempt=3)
     host.event(b"hello", subtask=1)
     assert host.end()
-    (message,) = host.said
+    (message,) = host.sent
     event = message.operator_event
     assert (event.job_id, event.operator_id, event.payload) == ("job", "op", b"hello!")
     assert (event.subtask_index, event.attempt_number) == (1, 3)
@@ -153,11 +157,11 @@ def test_operator_events_are_addressed_to_the_running_attempt_of_the_subtask(hos
 
 def test_events_for_failed_subtask_are_dropped(host: Host) -> None:
     host.ready(0)
-    gone = pb.SubtaskFailed(operator_id="op", subtask_index=0)
-    host.runner.deliver(pb.ToSlot(subtask_failed=gone))
+    failed = pb.SubtaskFailed(operator_id="op", subtask_index=0)
+    host.runner.deliver(pb.ToSlot(subtask_failed=failed))
     host.event(b"hello")
     assert host.end()
-    assert host.said == []
+    assert host.sent == []
     assert ("failed", 0, 0) in Echo.calls
 
 
@@ -172,11 +176,11 @@ def test_events_since_checkpoint_are_replayed_to_restarted_subtask(
     host.event(b"lost")
     host.runner.deliver(pb.ToSlot(subtask_failed=pb.SubtaskFailed(operator_id="op")))
     host.event(b"meanwhile")
-    again = pb.SubtaskReady(operator_id="op", attempt_number=1, restored_checkpoint_id=7)
-    host.runner.deliver(pb.ToSlot(subtask_ready=again))
+    ready = pb.SubtaskReady(operator_id="op", attempt_number=1, restored_checkpoint_id=7)
+    host.runner.deliver(pb.ToSlot(subtask_ready=ready))
     assert host.end()
-    events = [one.operator_event for one in host.said if one.HasField("operator_event")]
-    assert [(one.attempt_number, one.payload, one.after_checkpoint) for one in events] == [
+    events = [message.operator_event for message in host.sent if message.HasField("operator_event")]
+    assert [(event.attempt_number, event.payload, event.after_checkpoint) for event in events] == [
         (0, b"in the checkpoint!", 0),
         (0, b"lost!", 7),
         (1, b"lost!", 0),  # this attempt need not wait for a snapshot for checkpoint 7
@@ -188,7 +192,7 @@ def test_coordinator_error_fails_job_once(host: Host) -> None:
     host.event(b"fail")
     host.event(b"fail")
     assert not host.end()
-    (message,) = host.said
+    (message,) = host.sent
     failed = message.coordinator_failed
     assert failed.operator_id == "op"
     assert failed.reason.error_class == "ValueError"
@@ -200,9 +204,9 @@ def test_timers_fire_on_runner_thread(host: Host) -> None:
     host.ready(0)
     host.event(b"later")
     deadline = time.monotonic() + DEADLINE_S
-    while len(host.said) < 2 and time.monotonic() < deadline:
+    while len(host.sent) < 2 and time.monotonic() < deadline:
         time.sleep(0.001)
-    assert host.said[1].operator_event.payload == b"now"
+    assert host.sent[1].operator_event.payload == b"now"
     assert host.end(drain=False)
 
 
@@ -211,7 +215,7 @@ def test_job_fails_if_the_blob_of_a_coordinator_is_missing(host: Host) -> None:
     start = pb.StartCoordinators(coordinators=[spec])
     host.runner.deliver(pb.ToSlot(start_coordinators=start))
     assert not host.end()
-    assert host.said[0].coordinator_failed.reason.error_class == "KeyError"
+    assert host.sent[0].coordinator_failed.reason.error_class == "KeyError"
 
 
 def test_every_coordinator_runs_recovery_when_a_restored_job_starts(
@@ -231,12 +235,14 @@ def test_events_after_snapshot_carry_checkpoint_id(start: Callable[..., Host]) -
     host.cut(13, "op")
     host.event(b"after")
     assert host.end()
-    before, one, two, declined, after = host.said
+    before, first, second, declined, after = host.sent
     assert before.operator_event.after_checkpoint == 0
-    assert one.coordinator_snapshot == pb.CoordinatorSnapshot(
+    assert first.coordinator_snapshot == pb.CoordinatorSnapshot(
         checkpoint_id=7, operator_id="op", state=b"state"
     )
-    assert two.coordinator_snapshot == pb.CoordinatorSnapshot(checkpoint_id=7, operator_id="second")
+    assert second.coordinator_snapshot == pb.CoordinatorSnapshot(
+        checkpoint_id=7, operator_id="second"
+    )
     assert declined.checkpoint_declined.checkpoint_id == 13
     assert declined.checkpoint_declined.reason.message == "no state"
     assert after.operator_event.after_checkpoint == 7, "checkpoint 13 took no snapshot"
@@ -253,8 +259,11 @@ def test_commit_is_reported_only_after_all_coordinators_finish_their_pending_wor
     host.event(b"settle")
     assert host.end(drain=False)
     assert Echo.calls[3:5] == [("commit", b"a", b"b"), ("commit", b"c")]
-    assert [one.WhichOneof("message") for one in host.said] == ["operator_event", "committed"]
-    assert host.said[1].committed.checkpoint_id == 1
+    assert [message.WhichOneof("message") for message in host.sent] == [
+        "operator_event",
+        "committed",
+    ]
+    assert host.sent[1].committed.checkpoint_id == 1
 
 
 def test_cancelled_job_ends_only_after_its_coordinators_finish_their_pending_work(

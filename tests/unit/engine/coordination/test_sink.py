@@ -23,12 +23,12 @@ class World(Committer):
         self.refuse = 0
         self.gate = threading.Event()
         self.gate.set()
-        self.asked = threading.Event()
+        self.commit_started = threading.Event()
         self.calls = []
 
     def commit(self, committables):
         self.calls.append(list(committables))
-        self.asked.set()
+        self.commit_started.set()
         assert self.gate.wait(DEADLINE_S)
         if "bad" in committables:
             raise ValueError("mine")
@@ -108,7 +108,7 @@ class Job:
 
 
 def encoded(*items):
-    return [encode(one) for one in items]
+    return [encode(item) for item in items]
 
 
 @pytest.fixture(autouse=True)
@@ -122,21 +122,21 @@ def test_pending_committables_are_snapshotted_and_committed_in_order_after_a_res
     job.coordinator.commit(encoded("a", "b"))
     job.coordinator.commit([*encoded("c"), OF_STATE + encode("state")])
     state = job.coordinator.snapshot(3)
-    assert [pickle.loads(one) for one in pickle.loads(state)] == ["a", "b", "c"]
+    assert [pickle.loads(item) for item in pickle.loads(state)] == ["a", "b", "c"]
     job.world.gate.set()
     assert job.settle() == ["a", "b", "c"]
     assert job.coordinator.snapshot(4) is None
 
     restored = Job(state)
     restored.coordinator.recover([*encoded("d"), OF_STATE + encode("state")], committed=False)
-    known = ["a", "b", "c", "d", "state"]
-    assert restored.settle() == ["a", "b", "c", "d", ("job-01234567", known)]
+    referenced = ["a", "b", "c", "d", "state"]
+    assert restored.settle() == ["a", "b", "c", "d", ("job-01234567", referenced)]
     assert restored.coordinator.snapshot(5) is None
 
-    again = Job(state)
-    again.coordinator.recover([*encoded("d"), OF_STATE + encode("state")], committed=True)
-    assert again.settle() == [("job-01234567", known)]
-    assert again.coordinator.snapshot(5) is None
+    recovered = Job(state)
+    recovered.coordinator.recover([*encoded("d"), OF_STATE + encode("state")], committed=True)
+    assert recovered.settle() == [("job-01234567", referenced)]
+    assert recovered.coordinator.snapshot(5) is None
 
 
 def test_committables_that_need_a_retry_are_committed_before_newer_ones(caplog):
@@ -144,7 +144,7 @@ def test_committables_that_need_a_retry_are_committed_before_newer_ones(caplog):
     job.world.refuse = 2
     job.world.gate.clear()
     job.coordinator.commit(encoded("a", "b", "c"))
-    assert job.world.asked.wait(DEADLINE_S)
+    assert job.world.commit_started.wait(DEADLINE_S)
     job.coordinator.commit(encoded("d"))
     job.world.gate.set()
     assert job.settle() == ["a", "b", "c", "d"]
@@ -155,7 +155,7 @@ def test_queued_checkpoints_are_committed_together():
     job = Job()
     job.world.gate.clear()
     job.coordinator.commit(encoded("a", "a"))
-    assert job.world.asked.wait(DEADLINE_S)
+    assert job.world.commit_started.wait(DEADLINE_S)
     job.coordinator.commit(encoded("b"))
     job.coordinator.commit(encoded("b", "c"))  # a task that missed a notification resends
     assert len(pickle.loads(job.coordinator.snapshot(4))) == 5
@@ -176,7 +176,7 @@ def test_commit_error_fails_job_and_stops_later_commits():
     assert [str(error) for error in job.context.failures] == ["mine"]
     assert "b" not in job.world.done
     left = pickle.loads(job.coordinator.snapshot(1))
-    assert [pickle.loads(one) for one in left] == ["bad", "b"]
+    assert [pickle.loads(payload) for payload in left] == ["bad", "b"]
 
 
 def test_rust_style_panic_in_the_committer_fails_the_job():
@@ -235,7 +235,7 @@ class Collecting(Into):
     defers_commits = True
 
     def defer_commit(self, committables, checkpoint_id):
-        return [one > str(checkpoint_id) for one in committables]
+        return [committable > str(checkpoint_id) for committable in committables]
 
 
 @pytest.mark.parametrize("keeps_checkpoints", [False, True])
@@ -254,8 +254,8 @@ def test_cancellation_keeps_only_pending_output_of_a_retained_checkpoint_or_save
     job.coordinator.commit([state("in a checkpoint")])
     job.coordinator.end(finished=False)
     job.settle()
-    [(_, known)] = [one for one in job.world.done if isinstance(one, tuple)]
-    assert known == (["in a checkpoint"] if keeps_checkpoints else ["in a savepoint"])
+    [(_, referenced)] = [entry for entry in job.world.done if isinstance(entry, tuple)]
+    assert referenced == (["in a checkpoint"] if keeps_checkpoints else ["in a savepoint"])
 
 
 def test_deferred_committables_are_snapshotted_and_committed_later():
@@ -265,7 +265,7 @@ def test_deferred_committables_are_snapshotted_and_committed_later():
         job.coordinator.commit(encoded(*committables))
         assert job.settle() == ["1", "2", "3"][:checkpoint_id]
     state = job.coordinator.snapshot(4)
-    assert [pickle.loads(one) for one in pickle.loads(state)] == ["9"]
+    assert [pickle.loads(item) for item in pickle.loads(state)] == ["9"]
 
     for committed in (True, False):
         restored = Job(state, sink=Collecting)

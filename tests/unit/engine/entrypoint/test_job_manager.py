@@ -18,6 +18,6 @@ def test_address_file_is_written_and_removed_on_exit(
     with job_manager._address_file("http://here:1", "here:2"):
         path = tmp_path / f"flowyarn-{os.getpid()}-standalone.json"
         assert path.stat().st_mode & 0o777 == 0o600
-        said = json.loads(path.read_text())
-        assert said == {"rest": "http://here:1", "rpc": "here:2", "pid": os.getpid()}
+        content = json.loads(path.read_text())
+        assert content == {"rest": "http://here:1", "rpc": "here:2", "pid": os.getpid()}
     assert list(tmp_path.iterdir()) == [other]

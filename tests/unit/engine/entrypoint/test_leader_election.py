@@ -30,7 +30,7 @@ class Client:
 
     def __init__(self, owner: int = 7, hangs: bool = False) -> None:
         self.node = SimpleNamespace(ephemeralOwner=owner, version=0)
-        self.said: list[bytes] = []
+        self.published: list[bytes] = []
         self.hangs = hangs
 
     def exists(self, path: str, watch: Any = None) -> Any:
@@ -39,7 +39,7 @@ class Client:
         return self.node
 
     def set(self, path: str, data: bytes, version: int) -> None:
-        self.said.append(data)
+        self.published.append(data)
 
 
 def run(client: Client, test: Callable[[ZooKeeperLeadership], Coroutine[Any, Any, None]]) -> None:
@@ -56,7 +56,7 @@ def test_leader_publishes_its_address() -> None:
 
     client = Client()
     run(client, test)
-    assert client.said == [ADDRESS.to_json()]
+    assert client.published == [ADDRESS.to_json()]
 
 
 def test_deposed_leader_does_not_overwrite_successor_address() -> None:
@@ -66,7 +66,7 @@ def test_deposed_leader_does_not_overwrite_successor_address() -> None:
 
     client = Client(owner=8)
     run(client, test)
-    assert not client.said
+    assert not client.published
 
 
 def test_unanswered_zookeeper_request_does_not_block(monkeypatch: pytest.MonkeyPatch) -> None:

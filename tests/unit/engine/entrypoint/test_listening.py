@@ -26,13 +26,13 @@ def test_invalid_port_is_rejected(text: str) -> None:
 
 
 def test_first_free_port_is_bound() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as occupied:
+        port = occupied.getsockname()[1]
         with pytest.raises(ClusterError, match=f"cannot listen on 127.0.0.1:{port}"):
             listening.rest_sockets(Configuration({"rest.port": str(port)}))
         with contextlib.ExitStack() as stack:
-            found = listening.rest_sockets(Configuration({"rest.bind-port": f"{port},0"}))
-            ports = {stack.enter_context(one).getsockname()[1] for one in found}
+            sockets = listening.rest_sockets(Configuration({"rest.bind-port": f"{port},0"}))
+            ports = {stack.enter_context(listener).getsockname()[1] for listener in sockets}
             assert len(ports) == 1 and port not in ports
 
 
@@ -43,8 +43,8 @@ def test_loopback_address_binds_both_ipv4_and_ipv6(name: str) -> None:
         pytest.skip("needs IPv6")
     with contextlib.ExitStack() as stack:
         values = {"rest.port": "0", "rest.bind-address": name}
-        found = listening.rest_sockets(Configuration(values))
-        v4, v6 = (stack.enter_context(one).getsockname()[:2] for one in found)
+        sockets = listening.rest_sockets(Configuration(values))
+        v4, v6 = (stack.enter_context(listener).getsockname()[:2] for listener in sockets)
         assert (v4[0], v6) == ("127.0.0.1", ("::1", v4[1]))
     with (
         socket.create_server(("::1", v6[1]), family=socket.AF_INET6),
@@ -54,8 +54,8 @@ def test_loopback_address_binds_both_ipv4_and_ipv6(name: str) -> None:
 
 
 def test_reserved_port_cannot_be_bound_or_connected_to() -> None:
-    with listening.reserve_port("127.0.0.1", 0) as held:
-        port = held.getsockname()[1]
+    with listening.reserve_port("127.0.0.1", 0) as reservation:
+        port = reservation.getsockname()[1]
         with pytest.raises(OSError, match="in use"):
             socket.create_server(("127.0.0.1", port)).close()  # with SO_REUSEADDR
         with pytest.raises(ConnectionRefusedError):

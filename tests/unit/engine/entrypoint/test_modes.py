@@ -43,13 +43,13 @@ class Run:
         configuration = Configuration({"slot.request.timeout": slot_timeout})
         self.job_manager = JobManager(configuration, SystemClock(), epoch="1-x")
         self.job_manager.start()
-        self.kept: list[JobView] = []
+        self.stored_jobs: list[JobView] = []
         mode = self.mode = PerJob(job_zip(directory, collects), attached)
         assert mode.job_id == JOB
         self.work = asyncio.ensure_future(mode.run(self.job_manager, "", self._keep))
 
     async def _keep(self, job: JobView) -> None:
-        self.kept.append(job)
+        self.stored_jobs.append(job)
 
 
 def test_per_job_cluster_is_ready_only_after_its_job_is_submitted(tmp_path: Path) -> None:
@@ -68,7 +68,7 @@ def test_application_outcome_matches_job_status(tmp_path: Path) -> None:
         run = Run(tmp_path, attached=False, slot_timeout="10 ms")
         outcome = await run.work
         await run.job_manager.close()
-        assert [job.status.name for job in run.kept] == ["FAILED"]
+        assert [job.status.name for job in run.stored_jobs] == ["FAILED"]
         return outcome
 
     outcome = asyncio.run(scenario())
@@ -85,7 +85,7 @@ def test_per_job_cluster_waits_until_client_has_result(tmp_path: Path, collects:
             await asyncio.sleep(0)
         await run.job_manager.wait_ended(JOB)
         done, _ = await asyncio.wait([run.work], timeout=0.05)
-        assert not done and run.kept
+        assert not done and run.stored_jobs
         run.job_manager.results.end_fetched(JOB)
         assert (await asyncio.wait_for(run.work, DEADLINE_S)).status == "FAILED"
         await run.job_manager.close()
@@ -133,9 +133,9 @@ def test_restarted_application_derives_its_final_status_from_the_stored_job_resu
         status=status,
         result={"failure-cause": {"stack-trace": "ValueError: bad"}},
     )
-    found = modes.outcome_of_result(result)
-    assert found.status == outcome
-    assert ("ValueError: bad" in found.diagnostics) == (status == "FAILED")
+    converted = modes.outcome_of_result(result)
+    assert converted.status == outcome
+    assert ("ValueError: bad" in converted.diagnostics) == (status == "FAILED")
 
 
 def test_failed_program_fails_application() -> None:
@@ -189,20 +189,22 @@ def test_restarted_application_derives_its_final_status_from_the_stored_program_
     status: str,
 ) -> None:
     outcome = modes.Outcome(status, "because")
-    kept = modes.result_of_program(outcome, "application_1_0001", "mine")
-    assert modes.outcome_of_result(kept) == outcome
+    result = modes.result_of_program(outcome, "application_1_0001", "mine")
+    assert modes.outcome_of_result(result) == outcome
 
 
 async def attempt(directory: Path, store: Path, ends: bool) -> Outcome | None:
     """Run one attempt of a per-job application, and kill it unless `ends` is true."""
-    kept = await take_over(str(store))
+    persistence = await take_over(str(store))
     timeout = {"slot.request.timeout": "10 ms" if ends else "1 h"}
-    job_manager = JobManager(Configuration(timeout), SystemClock(), epoch="x", persistence=kept)
+    job_manager = JobManager(
+        Configuration(timeout), SystemClock(), epoch="x", persistence=persistence
+    )
     job_manager.start()
     await job_manager.recover()
 
     async def keep(job: JobView) -> None:
-        assert job.restarts == kept.epoch - 1
+        assert job.restarts == persistence.epoch - 1
 
     work = asyncio.ensure_future(PerJob(job_zip(directory), False).run(job_manager, "", keep))
     if ends:

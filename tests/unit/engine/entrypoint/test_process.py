@@ -21,7 +21,7 @@ from flowyarn_engine.taskmanager.diagnostics import log_handlers
 
 
 @pytest.fixture(autouse=True)
-def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
+def isolated_process(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
     """Isolate the test from the user's environment variables and restore logging afterward."""
     for name in ("FLOW_LOG_FILE", "FLOW_READY_FILE", "FLOW_PID_DIR"):
         monkeypatch.delenv(name, raising=False)
@@ -90,9 +90,9 @@ def test_process_exits_despite_hung_threads(tmp_path: Path, when: str) -> None:
         while when == "told" and not ready.exists():
             assert hung.poll() is None
         hung.terminate() if when == "told" else None
-        said = hung.communicate(timeout=DEADLINE_S)[1]
+        stderr = hung.communicate(timeout=DEADLINE_S)[1]
     assert hung.returncode == 1
-    assert "threading.py" in said and "in wait" in said, (
+    assert "threading.py" in stderr and "in wait" in stderr, (
         "stderr must show the stack of the hung thread"
     )
 

@@ -11,7 +11,7 @@ from flowyarn_engine.entrypoint.specification import Specification
 
 
 def test_specification_is_read_from_application_json(tmp_path: Path) -> None:
-    said = {
+    fields = {
         "mode": "per-job",
         "base-url": "hdfs://h/user/me/.flowyarn",
         "name": "wc",
@@ -19,7 +19,7 @@ def test_specification_is_read_from_application_json(tmp_path: Path) -> None:
         "minimum-task-managers": 2,
         "task-manager": {"memory-mib": 1024, "vcores": 2, "slots": 2},
     }
-    (tmp_path / "application.json").write_text(json.dumps(said))
+    (tmp_path / "application.json").write_text(json.dumps(fields))
     read = Specification.read(tmp_path)
     assert (read.mode, read.name, read.attached) == ("per-job", "wc", True)
     assert read.worker_memory_mib == 1024

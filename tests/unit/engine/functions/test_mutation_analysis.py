@@ -63,7 +63,7 @@ class Sorting(ProcessFunction):
         lambda line: json.loads(line),
         lambda row: row.temp > LIMIT,
         lambda row: row.title(),
-        lambda row: max(one.temp for one in row if one.temp is not None),
+        lambda row: max(item.temp for item in row if item.temp is not None),
         operator.itemgetter(1),
         str,
         parsed,
@@ -84,13 +84,13 @@ def test_analyzing_a_function_object_does_not_create_its_instance_dict() -> None
     assert only_reads(function)
     # Accessing `__dict__` creates an instance dict, which slows attribute access before Python
     # 3.13.
-    assert not any(type(one) is dict for one in gc.get_referents(function))
+    assert not any(type(referent) is dict for referent in gc.get_referents(function))
 
 
 class Keeping(MapFunction):
     def __init__(self) -> None:
         self.last: Any = None
-        self.kept: list[Any] = []
+        self.items: list[Any] = []
 
     def map(self, value: Any) -> Any:
         self.last = value
@@ -99,7 +99,7 @@ class Keeping(MapFunction):
 
 class Giving(Keeping):
     def map(self, value: Any) -> Any:
-        return self.kept
+        return self.items
 
 
 class Helped(Keeping):
@@ -107,7 +107,7 @@ class Helped(Keeping):
         return self.keep(value)
 
     def keep(self, value: Any) -> Any:
-        self.kept.append(value)
+        self.items.append(value)
         return value
 
 
@@ -179,7 +179,7 @@ def calls_bound_method(row: Any) -> Any:
 
 
 def calls_another(row: Any) -> Any:
-    return [sets_field(one) for one in row]
+    return [sets_field(item) for item in row]
 
 
 def hands_on_another(row: Any) -> Any:
@@ -197,8 +197,8 @@ def delegates_with_yield_from(row: Any) -> Iterator[Any]:
     yield from row
 
 
-def closure(kept: list[Any]) -> Any:
-    return lambda row: kept
+def closure(captured: list[Any]) -> Any:
+    return lambda row: captured
 
 
 @pytest.mark.parametrize(
@@ -208,7 +208,7 @@ def closure(kept: list[Any]) -> Any:
         lambda row: KEPT.append(row),
         lambda row: [title for _ in row],
         lambda row: row.append(1),
-        lambda row, kept=KEPT: kept,
+        lambda row, captured=KEPT: captured,
         lambda row: (lambda: row.pop())(),
         lambda row: dict.update(row, x=1),
         lambda row: unknown(row),  # type: ignore[name-defined]  # noqa: F821

@@ -23,22 +23,24 @@ from flowyarn.io.collection import CollectionSource
 from flowyarn_engine.graph import build_stream_graph
 
 
-def source(name, **said):
-    return OperatorTransformation(name=name, spec=SourceSpec(source=CollectionSource([])), **said)
+def source(name, **options):
+    return OperatorTransformation(
+        name=name, spec=SourceSpec(source=CollectionSource([])), **options
+    )
 
 
-def step(name, *inputs, **said):
-    said.setdefault("spec", MapSpec(function=None))
-    return OperatorTransformation(name=name, inputs=inputs, **said)
+def step(name, *inputs, **options):
+    options.setdefault("spec", MapSpec(function=None))
+    return OperatorTransformation(name=name, inputs=inputs, **options)
 
 
-def sink(name, *inputs, **said):
-    said = {"spec": LegacySinkSpec(function=None), **said}
-    return OperatorTransformation(name=name, inputs=inputs, is_sink=True, **said)
+def sink(name, *inputs, **options):
+    options = {"spec": LegacySinkSpec(function=None), **options}
+    return OperatorTransformation(name=name, inputs=inputs, is_sink=True, **options)
 
 
-def partition(kind, input, **said):
-    partitioner = PartitionerSpec(kind=PartitionerKind[kind], **said)
+def partition(kind, input, **options):
+    partitioner = PartitionerSpec(kind=PartitionerKind[kind], **options)
     return PartitionTransformation(name=kind, inputs=(input,), partitioner=partitioner)
 
 
@@ -46,8 +48,8 @@ def key_by(input):
     return partition("HASH", input, key=FieldKey((0,)))
 
 
-def keyed(name, input, **said):
-    return step(name, key_by(input), keys=(FieldKey((0,)),), **said)
+def keyed(name, input, **options):
+    return step(name, key_by(input), keys=(FieldKey((0,)),), **options)
 
 
 def union(*inputs):

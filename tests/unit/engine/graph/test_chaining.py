@@ -23,14 +23,14 @@ def test_chain_can_branch(g):
     graph = g.graph(g.sink("one", g.step("b", a)), g.sink("two", a))
     assert names(graph) == ["Source: in -> a -> (b -> Sink: one, Sink: two)"]
     (chain,) = build_chains(graph)
-    assert [one.parent for one in chain.operators] == [-1, 0, 1, 2, 1]
+    assert [operator.parent for operator in chain.operators] == [-1, 0, 1, 2, 1]
     assert chain.description == (
         "Source: in<br/>+- a<br/>   +- b<br/>      +- Sink: one<br/>   +- Sink: two<br/>"
     )
 
 
 @pytest.mark.parametrize(
-    ("said", "expected"),
+    ("options", "expected"),
     [
         ({}, ["Source: in -> a -> b -> Sink: out"]),
         ({"chaining": ChainingStrategy.NEVER}, ["Source: in", "a", "b -> Sink: out"]),
@@ -43,8 +43,8 @@ def test_chain_can_branch(g):
         ({"slot_sharing_group": "x"}, ["Source: in", "a -> b -> Sink: out"]),
     ],
 )
-def test_operator_settings_control_chaining(g, said, expected):
-    graph = g.graph(g.sink("out", g.step("b", g.step("a", g.source("in"), **said))))
+def test_operator_settings_control_chaining(g, options, expected):
+    graph = g.graph(g.sink("out", g.step("b", g.step("a", g.source("in"), **options))))
     assert names(graph) == expected
 
 

@@ -91,7 +91,7 @@ def test_records_are_always_converted_for_operators_that_need_the_declared_type(
     ],
 )
 def test_type_conversion_is_best_effort_before_shuffles_merges_and_branches(g, parse, take):
-    ends = [g.sink("out", one) for one in take(g, parse)]
+    ends = [g.sink("out", stream) for stream in take(g, parse)]
     assert outputs(g.graph(*ends))["Parse"] == ({"": WHERE_POSSIBLE}, "")
 
 
@@ -134,13 +134,13 @@ def test_unknown_types_are_rejected_if_generic_types_are_disabled(g, parse):
         graph = g.graph(*ends, pipeline_generic__types="false")
         return build_job_graph(graph, job_id="0" * 32)
 
-    known = g.source("in", output_type=Types.STRING())
-    build(g.sink("out", known))
-    build(g.sink("out", g.keyed("Count", known, spec=AggregateSpec(aggregates=(COUNT,)))))
+    typed_source = g.source("in", output_type=Types.STRING())
+    build(g.sink("out", typed_source))
+    build(g.sink("out", g.keyed("Count", typed_source, spec=AggregateSpec(aggregates=(COUNT,)))))
     for unknown in (
-        g.step("Map", known),
-        g.step("Map", known, output_type=Types.TUPLE([Types.PICKLED_BYTE_ARRAY()])),
-        g.side("Map", g.step("Map", known, output_type=Types.INT())),
+        g.step("Map", typed_source),
+        g.step("Map", typed_source, output_type=Types.TUPLE([Types.PICKLED_BYTE_ARRAY()])),
+        g.side("Map", g.step("Map", typed_source, output_type=Types.INT())),
     ):
         with pytest.raises(ProgramError, match='of "Map" is unknown') as caught:
             build(g.sink("out", unknown))

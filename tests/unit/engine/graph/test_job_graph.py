@@ -56,8 +56,8 @@ def test_chains_become_vertices_and_exchanges_become_edges(g):
     assert first.max_parallelism == 128
     assert first.parallelism_set and second.parallelism_set
     assert second.max_parallelism_set and not first.max_parallelism_set
-    assert [one.kind for one in first.operators] == ["SourceSpec", "MapSpec"]
-    assert [one.has_coordinator for one in first.operators] == [True, False]
+    assert [operator.kind for operator in first.operators] == ["SourceSpec", "MapSpec"]
+    assert [operator.has_coordinator for operator in first.operators] == [True, False]
     assert first.id == first.operators[0].id
     (edge,) = job.edges
     assert (edge.source, edge.source_operator, edge.target) == (first.id, 1, second.id)
@@ -80,7 +80,9 @@ def test_operator_blob_contains_input_and_output_types(g):
     split = g.step("Split", g.partition("SHUFFLE", source), output_type=Types.INT(), declared=True)
     late = g.sink("late", g.side("late", split, Types.LONG()))
     job = build(g, late, g.sink("out", split))
-    operators = {one.name: one for vertex in job.graph.vertices for one in vertex.operators}
+    operators = {
+        operator.name: operator for vertex in job.graph.vertices for operator in vertex.operators
+    }
     blob = pickle.loads(job.blobs[operators["Split"].blob])
     assert isinstance(blob, OperatorBlob)
     assert blob.input_types == (Types.STRING(),)

@@ -6,8 +6,8 @@ from flowyarn_engine.graph.operator_ids import operator_ids
 
 
 def ids_by_name(graph):
-    found = operator_ids(graph)
-    return {node.name: found[node.id] for node in graph.nodes}
+    ids = operator_ids(graph)
+    return {node.name: ids[node.id] for node in graph.nodes}
 
 
 def test_unchained_source_has_the_same_operator_id_as_in_flink(g):
@@ -16,40 +16,40 @@ def test_unchained_source_has_the_same_operator_id_as_in_flink(g):
 
 
 def test_ids_are_independent_of_parallelism_and_chaining(g):
-    def found(parallelism=None, **configuration):
+    def ids_by_name(parallelism=None, **configuration):
         ends = g.step("b", g.step("a", g.source("in")), parallelism=parallelism)
         graph = g.graph(g.sink("out", g.keyed("Sum", ends)), **configuration)
         return ids_by_name(graph)
 
-    ids = found()
+    ids = ids_by_name()
     assert len(set(ids.values())) == 5
-    assert found(parallelism=3) == ids, "b is not chained to another operator"
-    assert found(pipeline_operator__chaining="false") == ids
-    assert found(parallelism_default="2") == ids
+    assert ids_by_name(parallelism=3) == ids, "b is not chained to another operator"
+    assert ids_by_name(pipeline_operator__chaining="false") == ids
+    assert ids_by_name(parallelism_default="2") == ids
 
 
 def test_generated_operator_ids_are_determined_by_the_graph_structure(g):
-    def found(*steps):
+    def ids_by_name(*steps):
         end = g.source("in")
         for name in steps:
             end = g.step(name, end)
         return ids_by_name(g.graph(g.sink("out", end)))
 
-    assert found("a", "b") == found("a", "b")
-    assert found("a", "b")["Sink: out"] != found("a")["Sink: out"]
+    assert ids_by_name("a", "b") == ids_by_name("a", "b")
+    assert ids_by_name("a", "b")["Sink: out"] != ids_by_name("a")["Sink: out"]
 
 
 def test_uid_determines_the_id_regardless_of_the_graph(g):
-    one = ids_by_name(g.graph(g.sink("out", g.source("in"), uid="mine")))
+    first = ids_by_name(g.graph(g.sink("out", g.source("in"), uid="mine")))
     other = ids_by_name(g.graph(g.sink("out", g.keyed("Sum", g.source("in")), uid="mine")))
-    assert one["Sink: out"] == other["Sink: out"]
-    assert len(one["Sink: out"]) == 32
+    assert first["Sink: out"] == other["Sink: out"]
+    assert len(first["Sink: out"]) == 32
 
 
 def test_uid_hash_is_used_as_the_id(g):
-    given = "AB" * 16
-    graph = g.graph(g.sink("out", g.source("in"), uid_hash=given))
-    assert ids_by_name(graph)["Sink: out"] == given.lower()
+    uid_hash = "AB" * 16
+    graph = g.graph(g.sink("out", g.source("in"), uid_hash=uid_hash))
+    assert ids_by_name(graph)["Sink: out"] == uid_hash.lower()
 
 
 def test_duplicate_uid_error_names_both_operators(g):

@@ -15,7 +15,10 @@ def summary(graph):
             node["id"],
             node["pact"],
             node["type"],
-            [(one["id"], one["ship_strategy"]) for one in node.get("predecessors", [])],
+            [
+                (predecessor["id"], predecessor["ship_strategy"])
+                for predecessor in node.get("predecessors", [])
+            ],
         )
         for node in nodes(graph)
     ]
@@ -53,30 +56,30 @@ def test_plan_has_the_same_nodes_in_the_same_order_as_in_pyflink(g):
         (4, "Data Sink", "Sink: one", [(1, "FORWARD")]),
         (5, "Data Sink", "Sink: two", [(3, "REBALANCE")]),
     ]
-    assert [one["parallelism"] for one in nodes(graph)][1:3] == [1, 3]
+    assert [node["parallelism"] for node in nodes(graph)][1:3] == [1, 3]
 
 
 def test_plan_shows_the_pyflink_operator_that_drops_keys_before_a_union_of_keyed_streams(g):
     both = g.union(g.key_by(g.source("a")), g.key_by(g.source("b")))
-    found = summary(g.graph(g.sink("out", both)))
-    values = [one[0] for one in found if one[2] == "_keyed_stream_values_operator"]
+    entries = summary(g.graph(g.sink("out", both)))
+    values = [entry[0] for entry in entries if entry[2] == "_keyed_stream_values_operator"]
     assert len(values) == 2
-    assert found[-1][3] == [(one, "FORWARD") for one in values]
+    assert entries[-1][3] == [(value, "FORWARD") for value in values]
 
 
 def test_plan_shows_shared_key_by_once(g):
     stream = g.key_by(g.source("a"))
     steps = [g.step(name, stream, keys=("k",)) for name in ("x", "y")]
-    found = summary(g.graph(*steps))
-    assert [one[2] for one in found].count("_stream_key_by_map_operator") == 1
-    assert [one[3] for one in found[2:]] == [[(2, "HASH")]] * 2
+    entries = summary(g.graph(*steps))
+    assert [entry[2] for entry in entries].count("_stream_key_by_map_operator") == 1
+    assert [entry[3] for entry in entries[2:]] == [[(2, "HASH")]] * 2
 
 
 def test_plan_node_of_a_key_by_after_a_union_lists_all_union_inputs(g):
     keyed = g.keyed("Sum", g.union(g.source("a"), g.source("b")))
-    found = summary(g.graph(keyed))
-    assert found[2][3] == [(1, "FORWARD"), (2, "FORWARD")]
-    assert found[3][3] == [(3, "HASH")]
+    entries = summary(g.graph(keyed))
+    assert entries[2][3] == [(1, "FORWARD"), (2, "FORWARD")]
+    assert entries[3][3] == [(3, "HASH")]
 
 
 def test_rest_api_plan_has_one_node_per_chain(g):

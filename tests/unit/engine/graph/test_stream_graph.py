@@ -11,21 +11,21 @@ from flowyarn_engine.graph import build_stream_graph
 
 
 def node(graph, name):
-    return next(one for one in graph.nodes if one.name == name)
+    return next(node for node in graph.nodes if node.name == name)
 
 
 def edges(graph):
     return [
         (edge.source.name, edge.partitioner.kind.value, edge.target.name)
-        for one in graph.nodes
-        for edge in one.in_edges
+        for node in graph.nodes
+        for edge in node.in_edges
     ]
 
 
 def test_source_and_sink_name_prefixes_are_added_exactly_once(g):
     numbers = g.source("numbers")
     graph = g.graph(g.sink("Sink: Print", g.step("Map", numbers)))
-    assert [one.name for one in graph.nodes] == ["Source: numbers", "Map", "Sink: Print"]
+    assert [node.name for node in graph.nodes] == ["Source: numbers", "Map", "Sink: Print"]
 
 
 def test_default_partitioner_is_forward_only_for_equal_parallelism(g):
@@ -80,8 +80,8 @@ def test_stream_graph_stores_the_tag_and_type_of_a_side_output(g):
     split = g.step("Split", g.source("in"))
     late = g.sink("late", g.partition("REBALANCE", g.side("late", split, output_type="LONG")))
     graph = g.graph(g.sink("out", split), late)
-    found = {edge.target.name: edge.tag for edge in node(graph, "Split").out_edges}
-    assert found == {"Sink: out": "", "Sink: late": "late"}
+    tags = {edge.target.name: edge.tag for edge in node(graph, "Split").out_edges}
+    assert tags == {"Sink: out": "", "Sink: late": "late"}
     assert node(graph, "Split").side_output_types == {"late": "LONG"}
 
 
@@ -117,7 +117,7 @@ def test_slot_sharing_group_is_inherited_if_all_inputs_share_it(g):
     only = g.step("only", a)
     mixed = g.step("mixed", g.union(only, b))
     graph = g.graph(g.sink("out", mixed))
-    groups = {one.name: one.slot_sharing_group for one in graph.nodes}
+    groups = {node.name: node.slot_sharing_group for node in graph.nodes}
     assert groups == {
         "Source: a": "left",
         "only": "left",
@@ -128,16 +128,16 @@ def test_slot_sharing_group_is_inherited_if_all_inputs_share_it(g):
 
 
 @pytest.mark.parametrize(
-    ("said", "reason"),
+    ("options", "reason"),
     [
         ({"parallelism": 5, "max_parallelism": 4}, "is higher than its maximum parallelism"),
         ({"parallelism": -1}, "must be at least 1"),
         ({"max_parallelism": 40_000}, "must be between 1 and 32768"),
     ],
 )
-def test_invalid_parallelism_error_names_the_operator(g, said, reason):
+def test_invalid_parallelism_error_names_the_operator(g, options, reason):
     with pytest.raises(ConfigurationError, match=reason) as caught:
-        g.graph(g.sink("out", g.source("in"), **said))
+        g.graph(g.sink("out", g.source("in"), **options))
     assert "Sink: out" in caught.value.message
 
 

@@ -78,18 +78,20 @@ class TaskManager:
                 case "shutdown":
                     self.shut_down = message.shutdown.reason
 
-    def answer_profile(self, asked: pb.ForSlot) -> None:
-        told = pb.Profiled(request_id=asked.message.profile.request_id)
-        told.stacks.add(thread=asked.allocation_id)
-        answer = pb.ForJob(job_id=self.job_id, message=pb.FromSlot(profiled=told))
+    def answer_profile(self, request: pb.ForSlot) -> None:
+        profiled = pb.Profiled(request_id=request.message.profile.request_id)
+        profiled.stacks.add(thread=request.allocation_id)
+        answer = pb.ForJob(job_id=self.job_id, message=pb.FromSlot(profiled=profiled))
         self.link.send(pb.ToJobManager(for_job=answer))
 
     def report(
         self, task: pb.TaskDeployment, state: pb.ExecutionState, reason: pb.Failure | None = None
     ) -> None:
         metrics = pb.IoMetrics(records_in=10, records_out=5)
-        told = pb.TaskState(attempt=task.attempt, state=state, failure=reason, metrics=metrics)
-        update = pb.TaskStateUpdate(job_id=self.job_id, state=told)
+        task_state = pb.TaskState(
+            attempt=task.attempt, state=state, failure=reason, metrics=metrics
+        )
+        update = pb.TaskStateUpdate(job_id=self.job_id, state=task_state)
         self.link.send(pb.ToJobManager(task_state=update))
 
     def task(self, name: str, index: int = 0) -> pb.TaskDeployment:
@@ -349,12 +351,12 @@ def test_profiling_samples_the_slots_of_a_job(monkeypatch: pytest.MonkeyPatch) -
         manager = TaskManager(job_manager, slots=3)
         await submit(job_manager, "source*1 -HASH-> sink*2@other")
         answers = await job_manager.profiles.take(JOB, 1000)
-        assert len({one.stacks[0].thread for one in answers}) == 3, "every slot responded"
+        assert len({answer.stacks[0].thread for answer in answers}) == 3, "every slot responded"
         assert len(await job_manager.profiles.take(JOB, 1000, vertex_id("source"))) == 1
         with pytest.raises(StateError, match="job .* has no running tasks"):
             await job_manager.profiles.take(JOB, 1000, "another")
         monkeypatch.setattr(profiles, "LATE_S", 0.0)
-        monkeypatch.setattr(manager, "answer_profile", lambda asked: None)
+        monkeypatch.setattr(manager, "answer_profile", lambda request: None)
         with pytest.raises(ClusterError, match="no slot .* responded"):
             await job_manager.profiles.take(JOB, 1)
 
@@ -390,9 +392,9 @@ def test_task_manager_with_duplicate_id_is_rejected_unless_it_reconnects() -> No
         twin = TaskManager(job_manager, pid=2)
         await asyncio.wait_for(twin.serving, DEADLINE_S)
         assert "is already registered (process 1 on host-tm0)" in twin.refused
-        again = TaskManager(job_manager, pid=1)  # The first process reconnects.
+        reconnected = TaskManager(job_manager, pid=1)  # The first process reconnects.
         await settle()
-        assert again.refused == ""
+        assert reconnected.refused == ""
         assert len(job_manager.task_managers()) == 1
 
     with_job_manager(test)
@@ -438,11 +440,11 @@ def test_evicted_jobs_do_not_leak_objects() -> None:
                 waiting.append(asyncio.ensure_future(job_manager.wait_changed(job_id)))
                 while len(waiting) > 2:  # This waiter's job has been evicted.
                     await waiting.pop(0)
-                for kept in (manager.tasks, manager.freed, manager.events):
-                    kept.clear()  # type: ignore[attr-defined]
+                for collection in (manager.tasks, manager.freed, manager.events):
+                    collection.clear()  # type: ignore[attr-defined]
             gc.collect()
-            modules = (str(type(one).__module__) for one in gc.get_objects())
-            return sum(one.startswith(("flowyarn", "asyncio.locks")) for one in modules)
+            modules = (str(type(instance).__module__) for instance in gc.get_objects())
+            return sum(module.startswith(("flowyarn", "asyncio.locks")) for module in modules)
 
         before = await run_jobs(range(10))
         after = await run_jobs(range(10, 30))

@@ -32,5 +32,5 @@ def costs(slots: int, partitioner: str) -> dict[str, int]:
 @pytest.mark.parametrize("partitioner", ["HASH", "FORWARD"])
 def test_job_manager_work_grows_linearly_with_job_parallelism(partitioner: str) -> None:
     small, large = costs(SLOTS, partitioner), costs(SLOTS * TIMES, partitioner)
-    growth = {what: large[what] / small[what] for what in small}
+    growth = {measure: large[measure] / small[measure] for measure in small}
     assert max(growth.values()) < 1.5 * TIMES, growth

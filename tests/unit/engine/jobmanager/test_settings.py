@@ -52,5 +52,5 @@ def test_job_restart_strategy_overrides_the_cluster_default(
     graph = graph_pb.JobGraph(configuration=job)
     strategy = restart_strategy(Configuration(cluster), graph, Random(1))
     decisions = [strategy.handle(TaskFailed(at)) for at in range(3)]
-    assert [one.delay_ms for one in decisions if isinstance(one, Restart)] == delays
+    assert [decision.delay_ms for decision in decisions if isinstance(decision, Restart)] == delays
     assert len(delays) == 3 or isinstance(decisions[len(delays)], RestartLimitReached)

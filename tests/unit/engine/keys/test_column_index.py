@@ -29,8 +29,8 @@ def test_dictionary_encoding_gives_a_value_the_same_code_in_every_batch(
         values = [f"{rng.choice(PREFIXES)}{n}" for n in raw] if "string" in str(kind) else raw
         # Use a slice so that the offsets do not start at 0.
         column = pa.array([*values[:3], *values], kind).slice(min(len(values), 3))
-        got = index.number(column).tolist()
-        for value, number in zip(values, got, strict=True):
+        assigned = index.number(column).tolist()
+        for value, number in zip(values, assigned, strict=True):
             assert numbers.setdefault(value, number) == number
         assert len(index) == len(numbers) == len(set(numbers.values()))
     assert index.values == sorted(numbers, key=numbers.__getitem__)
@@ -50,8 +50,8 @@ def test_dictionary_encoding_assigns_consecutive_codes_to_distinct_values() -> N
     index = ColumnIndex(pa.int64())
     assert index.number(pa.array([7, 7, -1, 2**63 - 1, 7, -(2**63)])).max() == 3
     assert index.values[0] in (7, -1)
-    again = index.number(pa.array([-(2**63), 5])).tolist()
-    assert index.values[again[0]] == -(2**63) and index.values[again[1]] == 5
+    extremes = index.number(pa.array([-(2**63), 5])).tolist()
+    assert index.values[extremes[0]] == -(2**63) and index.values[extremes[1]] == 5
 
 
 def test_hash_table_assigns_distinct_codes_even_if_all_keys_collide(
@@ -66,8 +66,8 @@ def test_hash_table_assigns_distinct_codes_even_if_all_keys_collide(
     high = np.ones(50, np.uint64)
     numbers, new = table.number(low, high)
     assert sorted(numbers.tolist()) == list(range(50)) and low[new].tolist() == new.tolist()
-    again, new = table.number(low[::-1].copy(), high)
-    assert again.tolist() == numbers.tolist()[::-1] and not len(new)
+    repeated, new = table.number(low[::-1].copy(), high)
+    assert repeated.tolist() == numbers.tolist()[::-1] and not len(new)
 
 
 def test_index_accepts_only_non_null_string_integer_and_boolean_columns() -> None:

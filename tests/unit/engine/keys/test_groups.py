@@ -237,13 +237,13 @@ COLUMNS = [
 @pytest.mark.parametrize("column", COLUMNS, ids=lambda column: str(column.type))
 def test_column_hashing_matches_row_hashing_for_each_type(column):
     grouper = KeyGrouper(128, 7)
-    found, numbers = grouper.subtasks_of_column(column)
+    subtasks, numbers = grouper.subtasks_of_column(column)
     is_indexed = not column.null_count and column.type in (pa.int64(), pa.string())
     assert (numbers is not None) == is_indexed
     if is_indexed:
         assert len(numbers.numbers) == len(column)
-    assert found.dtype == np.int64
-    assert found.tolist() == KeyGrouper(128, 7).subtasks(column.to_pylist())
+    assert subtasks.dtype == np.int64
+    assert subtasks.tolist() == KeyGrouper(128, 7).subtasks(column.to_pylist())
 
 
 @given(st.lists(st.integers(-(2**63), 2**63 - 1) | st.none(), max_size=20))

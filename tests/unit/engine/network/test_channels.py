@@ -60,8 +60,8 @@ def test_local_channel_capacity_follows_consumer_throughput(
 def test_consumer_does_not_exclusively_own_a_batch_shared_with_other_channels(shared: bool) -> None:
     channel = LocalChannel(1 << 20, QUICK, ignore)
     channel.send(Outgoing(RecordBatch([["a"]], None, private=True), shared=shared))
-    taken = channel.take()
-    assert isinstance(taken, RecordBatch) and taken.private is not shared
+    element = channel.take()
+    assert isinstance(element, RecordBatch) and element.private is not shared
 
 
 def test_discarded_local_channel_returns_no_elements() -> None:
@@ -75,5 +75,5 @@ def test_local_channel_is_readable_after_producer_finishes() -> None:
     channel = LocalChannel(1 << 20, QUICK, ignore)
     channel.send(Outgoing(rows(1), shared=False))
     channel.close(discard=False)
-    taken = channel.take()
-    assert isinstance(taken, RecordBatch) and taken.rows() == [1]
+    element = channel.take()
+    assert isinstance(element, RecordBatch) and element.rows() == [1]

@@ -93,10 +93,10 @@ def test_key_taken_from_a_record_field_is_the_same_object_as_that_field_after_de
 
 def test_schema_is_sent_only_when_it_changes() -> None:
     link = Link()
-    (one,), (two,) = link.send(columns(("a", 1))), link.send(columns(("b", 2), ("c", 3)))
+    (first,), (second,) = link.send(columns(("a", 1))), link.send(columns(("b", 2), ("c", 3)))
     assert link.kinds == [codec.TYPE, codec.SCHEMA, codec.COLUMNS, codec.COLUMNS]
-    assert two.rows() == columns(("b", 2), ("c", 3)).rows() and one.type_info == TYPE
-    assert not one.has_rows
+    assert second.rows() == columns(("b", 2), ("c", 3)).rows() and first.type_info == TYPE
+    assert not first.has_rows
     (other,) = link.send(columns(("b", 2), names=("x", "y")))
     assert link.kinds[4:] == [codec.SCHEMA, codec.COLUMNS]
     assert other.columns().schema.names == ["x", "y"]
@@ -115,15 +115,15 @@ def test_columns_round_trip_with_timestamps_watermarks_and_nulls() -> None:
 
 def test_dictionary_encoded_keys_still_identify_their_dictionary_after_decoding() -> None:
     link = Link()
-    given = []
+    key_numbers = []
     for index, values in (("x", "ab"), ("x", "abb"), ("y", "b")):
         batch = columns(*[(value, 1) for value in values])
-        batch.key_numbers = KeyIds(index, np.array([ord(one) for one in values], np.int32))
+        batch.key_numbers = KeyIds(index, np.array([ord(value) for value in values], np.int32))
         (received,) = link.send(batch)
         assert received.rows() == batch.rows()
-        assert received.key_numbers.numbers.tolist() == [ord(one) for one in values]
-        given.append(received.key_numbers.key_index)
-    assert given[0] is given[1] and given[2] is not given[1]
+        assert received.key_numbers.numbers.tolist() == [ord(value) for value in values]
+        key_numbers.append(received.key_numbers.key_index)
+    assert key_numbers[0] is key_numbers[1] and key_numbers[2] is not key_numbers[1]
     (received,) = link.send(columns(("a", 1)))
     assert received.key_numbers is None
 
@@ -160,9 +160,9 @@ def test_large_buffers_are_pickled_out_of_band() -> None:
     frame = codec.encode_rows(RecordBatch.from_rows(arrays))
     assert frame.flags & codec.BUFFERS
     (received,) = Link().send(RecordBatch.from_rows(arrays))
-    for sent, got in zip(arrays, received.rows(), strict=True):
-        assert np.array_equal(sent, got) and got.dtype == sent.dtype
-        got[:1] = 7  # the array is still writable
+    for sent, decoded in zip(arrays, received.rows(), strict=True):
+        assert np.array_equal(sent, decoded) and decoded.dtype == sent.dtype
+        decoded[:1] = 7  # the array is still writable
 
 
 def test_many_small_buffers_are_pickled_in_band() -> None:
@@ -176,7 +176,7 @@ def test_non_importable_classes_are_pickled_by_value() -> None:
             self.value = value
 
     (received,) = Link().send(RecordBatch.from_rows([Reading(3), Reading(4)]))
-    assert [one.value for one in received.rows()] == [3, 4]
+    assert [row.value for row in received.rows()] == [3, 4]
 
 
 def test_serialization_error_names_unpicklable_object() -> None:
@@ -194,13 +194,13 @@ def test_large_batch_is_split_with_its_keys_timestamps_and_watermarks() -> None:
     )  # fmt: skip
     received = Link().send(batch)
     assert len(received) > 2
-    assert [row for one in received for row in one.rows()] == batch.rows()
-    assert [key for one in received for key in one.keys] == batch.keys
+    assert [row for batch in received for row in batch.rows()] == batch.rows()
+    assert [key for batch in received for key in batch.keys] == batch.keys
     offset, watermarks = 0, []
-    for one in received:
-        watermarks += [(offset + at, stamp) for at, stamp in one.watermarks]
-        assert list(one.timestamps) == one.rows()
-        offset += len(one)
+    for received_batch in received:
+        watermarks += [(offset + at, stamp) for at, stamp in received_batch.watermarks]
+        assert list(received_batch.timestamps) == received_batch.rows()
+        offset += len(received_batch)
     assert tuple(watermarks) == batch.watermarks
 
 
@@ -216,12 +216,12 @@ def test_large_columnar_batch_is_split() -> None:
 
 
 def test_broadcast_batch_is_encoded_once() -> None:
-    one, two = Link(), Link()
+    first_link, second_link = Link(), Link()
     cache: list[Frame] = []
     batch = columns(("a", 1))
-    (first,), (second,) = one.send(batch, cache), two.send(batch, cache)
+    (first,), (second,) = first_link.send(batch, cache), second_link.send(batch, cache)
     assert first.rows() == second.rows() == batch.rows()
-    assert len(cache) == 1 and two.kinds == [codec.TYPE, codec.SCHEMA, codec.COLUMNS]
+    assert len(cache) == 1 and second_link.kinds == [codec.TYPE, codec.SCHEMA, codec.COLUMNS]
 
 
 def test_decoder_rejects_unknown_frame_kind() -> None:
@@ -242,8 +242,8 @@ def test_rows_with_shared_or_cyclic_references_round_trip() -> None:
     loop: list[Any] = []
     loop.append(loop)
     for values in (odd, [("a", 1), ("b", loop), ("c", 2), ("d", 3), ("e", 4)]):
-        one = codec.encode_rows(RecordBatch.from_rows(values))
-        payload = b"".join(bytes(part) for part in one.parts)
-        got = Decoder().decode(one.kind, one.flags, one.records, payload)
-        assert isinstance(got, RecordBatch)
-        assert repr(got.rows()) == repr(values)
+        encoded = codec.encode_rows(RecordBatch.from_rows(values))
+        payload = b"".join(bytes(part) for part in encoded.parts)
+        decoded = Decoder().decode(encoded.kind, encoded.flags, encoded.records, payload)
+        assert isinstance(decoded, RecordBatch)
+        assert repr(decoded.rows()) == repr(values)

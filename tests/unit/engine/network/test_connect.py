@@ -56,15 +56,15 @@ def reading(data: DataPlane, *edges: jg.JobEdge, channel: int = 0) -> ChannelInp
 
 @pytest.mark.parametrize("consumer_first", [True, False])
 def test_producer_and_consumer_in_same_slot_connect_in_either_order(consumer_first: bool) -> None:
-    one, two = edge(0), edge(4)
+    first, second = edge(0), edge(4)
     data = plane()
     if consumer_first:
-        gate = reading(data, one, two)
-        partitions = data.result_partitions(producer(one, two))
+        gate = reading(data, first, second)
+        partitions = data.result_partitions(producer(first, second))
     else:
-        partitions = data.result_partitions(producer(one, two))
+        partitions = data.result_partitions(producer(first, second))
         partitions[0].broadcast(EndOfInput())
-        gate = reading(data, one, two)
+        gate = reading(data, first, second)
     if consumer_first:
         partitions[0].broadcast(EndOfInput())
     partitions[1].emit(RecordBatch.from_rows([1, 2]))

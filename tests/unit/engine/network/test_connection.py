@@ -48,12 +48,12 @@ class Pair:
         self.ends: list[str] = []
         staging = memoryview(bytearray(STAGING_BYTES))
         self.sockets = socket.socketpair()
-        for one in self.sockets:
-            one.setblocking(False)
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer_bytes)
+        for endpoint in self.sockets:
+            endpoint.setblocking(False)
+            endpoint.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer_bytes)
         self.producer, self.consumer = (
             Connection(
-                one,
+                endpoint,
                 Identity(name, "tm", "job", "1"),
                 self.io,
                 self._requested,
@@ -61,7 +61,7 @@ class Pair:
                 staging,  # shared by both connections, as in a slot
                 blocks,
             )
-            for one, name in zip(self.sockets, ("consumer", "producer"), strict=True)
+            for endpoint, name in zip(self.sockets, ("consumer", "producer"), strict=True)
         )
         for connection in (self.producer, self.consumer):
             self.io.call_soon(partial(connection.start, b""))
@@ -161,7 +161,7 @@ def test_large_columnar_batches_arrive_intact_through_shared_memory_or_a_socket(
     lent = kind()
     pair = Pair(buffer_bytes=1 << 20, blocks=lambda: lent)
     sink, channel = pair.channel(1)
-    held: list[tuple[int, RecordBatch]] = []
+    retained: list[tuple[int, RecordBatch]] = []
     for number in range(8 * BLOCKS):
         size = rng.choice([10, 9_000, 60_000])
         values = pa.array(range(number, number + size), pa.int64())
@@ -169,12 +169,12 @@ def test_large_columnar_batches_arrive_intact_through_shared_memory_or_a_socket(
         batch = RecordBatch.from_columns(columns, TYPE, array("q", range(size)))
         sink.send(Outgoing(batch, shared=False))
         (received,) = take(pair, channel, 1)
-        held.append((number, received))
+        retained.append((number, received))
         if rng.random() < 0.7:
-            del held[rng.randrange(len(held))]
-        for first, one in held:
-            assert one.columns().column(0)[0].as_py() == first
-            assert one.columns().column(0)[-1].as_py() == first + len(one) - 1
+            del retained[rng.randrange(len(retained))]
+        for first, received_batch in retained:
+            assert received_batch.columns().column(0)[0].as_py() == first
+            assert received_batch.columns().column(0)[-1].as_py() == first + len(received_batch) - 1
         assert received.columns().equals(columns) and received.timestamps == batch.timestamps
         del received
     assert channel.bytes_in == sink.bytes_out

@@ -103,37 +103,37 @@ def test_frames_arrive_in_order_for_any_interleaving_of_sends_and_credit_grants(
     receiver = ReceiveCredit()
     offers = deque(enumerate(sizes))
     to_receiver: deque[int] = deque()
-    held: deque[int] = deque()
+    buffered: deque[int] = deque()
     to_sender: deque[int] = deque()
     consumed: list[int] = []
 
-    def step(what: str) -> bool:
-        if what == "offer" and offers:
+    def step(action: str) -> bool:
+        if action == "offer" and offers:
             number, size = offers.popleft()
             if sender.offer(number, size):
                 to_receiver.append(number)
-        elif what == "arrive" and to_receiver:
+        elif action == "arrive" and to_receiver:
             number = to_receiver.popleft()
             receiver.received(sizes[number])
-            held.append(number)
-        elif what == "consume" and held:
-            number = held.popleft()
+            buffered.append(number)
+        elif action == "consume" and buffered:
+            number = buffered.popleft()
             consumed.append(number)
             amount = receiver.consumed(sizes[number], windows[number % len(windows)])
             if amount:
                 to_sender.append(amount)
-        elif what == "grant" and to_sender:
+        elif action == "grant" and to_sender:
             to_receiver.extend(sender.grant(to_sender.popleft()))
         else:
             return False
         # In-flight data never exceeds the largest window plus one frame.
-        between = sum(sizes[number] for number in (*to_receiver, *held))
+        between = sum(sizes[number] for number in (*to_receiver, *buffered))
         assert between < max(windows) + max(sizes)
         return True
 
-    for what in steps:
-        step(what)
-    while any([step(what) for what in ("offer", "arrive", "consume", "grant")]):
+    for action in steps:
+        step(action)
+    while any([step(action) for action in ("offer", "arrive", "consume", "grant")]):
         pass
     assert consumed == list(range(len(sizes)))
 

@@ -60,7 +60,7 @@ def test_channel_can_mix_dictionary_and_plain_columns() -> None:
             payload = b"".join(bytes(part) for part in frame.parts)
             element = decoder.decode(frame.kind, frame.flags, frame.records, payload)
             received += [element] if element is not None else []
-        assert [one.columns() for one in received] == [sent]
+        assert [batch.columns() for batch in received] == [sent]
 
 
 def test_frames_with_dictionary_columns_are_flagged() -> None:

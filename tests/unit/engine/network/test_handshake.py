@@ -79,10 +79,10 @@ def test_challenge_response_replayed_on_another_connection_is_rejected() -> None
     proof = client.receive(server.receive(hello))
     server.receive(proof)
     assert server.peer == A
-    again = pair()[1]
-    again.receive(hello)
+    new_peer = pair()[1]
+    new_peer.receive(hello)
     with pytest.raises(HandshakeRejected, match="did not prove"):
-        again.receive(proof)
+        new_peer.receive(proof)
 
 
 def test_reflected_handshake_is_rejected() -> None:
@@ -136,12 +136,12 @@ def test_slots_of_other_jobs_or_leader_epochs_are_rejected(server: Identity, nam
 
 @given(st.binary(max_size=400))
 def test_random_bytes_never_authenticate(garbage: bytes) -> None:
-    for one in pair():
+    for peer in pair():
         try:
-            one.receive(garbage)
+            peer.receive(garbage)
         except FlowyarnError:
             pass
-        assert one.peer is None
+        assert peer.peer is None
 
 
 def test_http_request_is_rejected_immediately() -> None:

@@ -40,36 +40,36 @@ def make(count: int = 2) -> tuple[ChannelInputGate, list[FakeChannel]]:
 
 def drain(gate: ChannelInputGate) -> list[Any]:
     polled = []
-    while (one := gate.poll()) is not None:
-        polled.append((one[0], getattr(one[1], "timestamp_ms", one[1])))
+    while (polled_item := gate.poll()) is not None:
+        polled.append((polled_item[0], getattr(polled_item[1], "timestamp_ms", polled_item[1])))
     return polled
 
 
 def test_elements_are_polled_in_arrival_order() -> None:
-    gate, (one, two) = make()
-    one.put(Watermark(1))
-    two.put(Watermark(2), Watermark(3))
-    one.put(Watermark(4))
+    gate, (first, second) = make()
+    first.put(Watermark(1))
+    second.put(Watermark(2), Watermark(3))
+    first.put(Watermark(4))
     assert drain(gate) == [(0, 1), (1, 2), (1, 3), (0, 4)]
     assert gate.poll() is None
 
 
 def test_elements_of_a_blocked_channel_are_delivered_in_order_after_it_is_unblocked() -> None:
-    gate, (one, two) = make()
-    one.put(Watermark(1))
+    gate, (first, second) = make()
+    first.put(Watermark(1))
     gate.block(0)
-    two.put(Watermark(2))
-    one.put(Watermark(3))
+    second.put(Watermark(2))
+    first.put(Watermark(3))
     assert drain(gate) == [(1, 2)]
     gate.unblock(0)
-    two.put(Watermark(4))
+    second.put(Watermark(4))
     assert drain(gate) == [(0, 1), (0, 3), (1, 4)]
 
 
 def test_blocking_a_channel_twice_is_the_same_as_blocking_it_once() -> None:
-    gate, (one, _) = make()
+    gate, (channel, _) = make()
     gate.block(0)
-    one.put(Watermark(1))
+    channel.put(Watermark(1))
     assert drain(gate) == []
     gate.block(0)
     gate.unblock(0)
@@ -78,26 +78,26 @@ def test_blocking_a_channel_twice_is_the_same_as_blocking_it_once() -> None:
 
 
 def test_poll_skips_none_elements() -> None:
-    gate, (one, _) = make()
-    one.put(None, Watermark(1), None)
+    gate, (channel, _) = make()
+    channel.put(None, Watermark(1), None)
     assert drain(gate) == [(0, 1)]
 
 
 def test_arriving_element_triggers_the_availability_callback() -> None:
-    gate, (one, _) = make()
+    gate, (channel, _) = make()
     woken: list[int] = []
-    one.put(Watermark(1))
+    channel.put(Watermark(1))
     gate.on_available(lambda: woken.append(1))
     assert woken == [1], "an element is already available"
-    one.put(Watermark(2))
+    channel.put(Watermark(2))
     assert woken == [1, 1]
 
 
 def test_polling_a_failed_input_gate_raises_the_first_reported_error() -> None:
-    gate, (one, _) = make()
+    gate, (channel, _) = make()
     woken: list[int] = []
     gate.on_available(lambda: woken.append(1))
-    one.put(Watermark(1))
+    channel.put(Watermark(1))
     gate.fail(ClusterError("connection to slot x lost"))
     gate.fail(ClusterError("another"))
     assert len(woken) == 3
@@ -115,8 +115,8 @@ def test_close_releases_every_channel() -> None:
 
 
 def test_input_gate_counts_received_records_and_bytes() -> None:
-    gate, (one, _) = make()
-    one.put(RecordBatch.from_rows([1, 2, 3]), Watermark(1))
+    gate, (channel, _) = make()
+    channel.put(RecordBatch.from_rows([1, 2, 3]), Watermark(1))
     drain(gate)
     assert gate.records_in == 3 and gate.bytes_in == 20
     gate.close()

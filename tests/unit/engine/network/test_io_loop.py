@@ -84,15 +84,15 @@ def test_short_waits_are_not_rounded_to_milliseconds(
 def test_read_callback_is_called_repeatedly_while_data_is_available(loop: Loop) -> None:
     read, write = os.pipe()
     seen: list[bytes] = []
-    got = threading.Semaphore(0)
+    arrivals = threading.Semaphore(0)
 
     def readable() -> None:
         seen.append(os.read(read, 1))
-        got.release()
+        arrivals.release()
 
     loop.io.add_reader(read, readable)
     os.write(write, b"ab")
-    assert got.acquire(timeout=DEADLINE_S) and got.acquire(timeout=DEADLINE_S)
+    assert arrivals.acquire(timeout=DEADLINE_S) and arrivals.acquire(timeout=DEADLINE_S)
     loop.io.remove_reader(read)
     loop.settle()
     os.write(write, b"c")
@@ -105,18 +105,18 @@ def test_read_callback_is_called_repeatedly_while_data_is_available(loop: Loop) 
 def test_read_and_write_callbacks_on_the_same_file_descriptor_are_independent(loop: Loop) -> None:
     import socket
 
-    one, two = socket.socketpair()
+    first, second = socket.socketpair()
     writable, readable = threading.Event(), threading.Event()
-    loop.io.add_reader(one.fileno(), readable.set)
-    loop.io.add_writer(one.fileno(), writable.set)
+    loop.io.add_reader(first.fileno(), readable.set)
+    loop.io.add_writer(first.fileno(), writable.set)
     assert writable.wait(DEADLINE_S) and not readable.is_set()
-    loop.io.remove_writer(one.fileno())
-    two.send(b"x")
+    loop.io.remove_writer(first.fileno())
+    second.send(b"x")
     assert readable.wait(DEADLINE_S)
-    loop.io.remove_reader(one.fileno())
+    loop.io.remove_reader(first.fileno())
     loop.settle()
-    one.close()
-    two.close()
+    first.close()
+    second.close()
 
 
 def test_callback_error_is_reported_and_loop_continues(loop: Loop) -> None:
@@ -216,10 +216,10 @@ def test_no_event_is_lost_when_main_thread_enters_and_leaves_loop(loop: Loop) ->
 def test_waking_the_loop_interrupts_only_the_next_wait_of_the_main_thread(loop: Loop) -> None:
     loop.settle()  # handled by the background thread, which keeps running the loop
     loop.io.wake()
-    begun = time.monotonic()
+    started = time.monotonic()
     loop.io.run(DEADLINE_S)
     woken = time.monotonic()
-    assert woken - begun < DEADLINE_S
+    assert woken - started < DEADLINE_S
     loop.io.run(0.02)
     assert time.monotonic() - woken >= 0.02
 

@@ -104,9 +104,9 @@ def test_broadcast_sends_batch_to_all_channels() -> None:
 
 def test_shuffle_partitioner_is_random_but_repeatable_with_the_same_seed() -> None:
     first = spread(make("SHUFFLE", 3, rng=random.Random(7)), rows(list(range(300))))
-    again = spread(make("SHUFFLE", 3, rng=random.Random(7)), rows(list(range(300))))
+    repeated = spread(make("SHUFFLE", 3, rng=random.Random(7)), rows(list(range(300))))
     other = spread(make("SHUFFLE", 3, rng=random.Random(8)), rows(list(range(300))))
-    assert first == again != other
+    assert first == repeated != other
     assert sorted(sum(first.values(), [])) == list(range(300))
     assert all(60 < len(share) < 140 for share in first.values())
 
@@ -213,9 +213,9 @@ def test_partitioner_calls_user_functions_inside_the_given_context_manager(
 
     custom = (lambda key, n: key % n) if kind is PartitionerKind.CUSTOM else None
     spec = PartitionerSpec(kind, key=key, custom=custom)
-    made = create_partitioner(spec, 2, user_code=Code())
+    partitioner = create_partitioner(spec, 2, user_code=Code())
     for _ in range(2):
-        made.split(RecordBatch.from_rows([1, 2]))
+        partitioner.split(RecordBatch.from_rows([1, 2]))
     assert inside == [True] * len(inside) != [] and not entered
 
 
@@ -287,7 +287,7 @@ def test_partitioning_keeps_timestamps_and_watermarks_in_position_relative_to_re
         (Types.TUPLE([Types.STRING(), Types.LONG()]), [("a", 1), ("b", 2)]),
         (Types.PICKLED_BYTE_ARRAY(), ["a", 1, None]),
     ],
-    ids=lambda one: str(one)[:20],
+    ids=lambda value: str(value)[:20],
 )
 def test_key_is_routed_identically_in_row_and_columnar_batches(
     kind: Any, keys: list[Any], fields: tuple[int, ...]

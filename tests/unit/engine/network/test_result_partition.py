@@ -207,9 +207,9 @@ def test_broadcast_records_are_buffered_once_and_sent_to_all_channels() -> None:
     fixture.partition.emit(rows(1))
     fixture.partition.emit(rows(2))
     fixture.partition.flush()
-    one, two = fixture.sinks
-    assert one.records() == two.records() == [[1, 2]]
-    assert one.sent[0] is two.sent[0] and fixture.partition.records_out == 4
+    first, second = fixture.sinks
+    assert first.records() == second.records() == [[1, 2]]
+    assert first.sent[0] is second.sent[0] and fixture.partition.records_out == 4
 
 
 def test_output_is_queued_until_consumer_attaches() -> None:

@@ -52,9 +52,9 @@ def test_shared_buffer_becomes_reusable_when_its_last_view_is_released(
     assert lent.write((b"x",), 1) is None
     assert as_numpy.tolist() == list(range(40, 60))
     del as_numpy
-    again = write(lent, b"new")
-    assert again not in others
-    assert bytes(borrowed.read(again, 3)) == b"new"
+    reused = write(lent, b"new")
+    assert reused not in others
+    assert bytes(borrowed.read(reused, 3)) == b"new"
 
 
 def test_payload_larger_than_one_shared_buffer_is_not_written(

@@ -39,11 +39,11 @@ class Logged(MapFunction):
         self.name = name
         self.fails = fails
 
-    def _log(self, what: str) -> None:
+    def _log(self, event: str) -> None:
         # cloudpickle copies globals by value, so look up the log through `sys.modules`.
-        sys.modules["chain_log"].log.append(f"{what} {self.name}")  # type: ignore[attr-defined]
-        if what == self.fails:
-            raise ValueError(f"{what} {self.name}")
+        sys.modules["chain_log"].log.append(f"{event} {self.name}")  # type: ignore[attr-defined]
+        if event == self.fails:
+            raise ValueError(f"{event} {self.name}")
 
     def open(self, runtime_context: object) -> None:
         self._log("open")
@@ -87,12 +87,12 @@ def chain(
         )
     info = TaskInfo("j", "j", "v", "v", 0, 1, 128, 0, "a")
 
-    def context(descriptor: OperatorDescriptor, made: OperatorBlob) -> Any:
+    def context(descriptor: OperatorDescriptor, blob: OperatorBlob) -> Any:
         return SimpleNamespace(
             task=info,
             operator_id=descriptor.id,
             operator_name=descriptor.name,
-            blob=made,
+            blob=blob,
             configuration={},
             work_dir="",
             clock=ManualClock(),
@@ -108,40 +108,40 @@ def chain(
 def test_chain_closes_every_operator_once_even_if_one_fails_to_close(
     log: list[str],
 ) -> None:
-    made = chain(
+    operator_chain = chain(
         (MapSpec(function=Logged("a")), -1),
         (MapSpec(function=Logged("b", fails="close")), 0),
         (MapSpec(function=Logged("c")), 1),
         outputs=[(2, "", CollectingOutput())],
     )
-    made.open()
+    operator_chain.open()
     assert log == ["open c", "open b", "open a"]
     with pytest.raises(ValueError, match="close b"):
-        made.close()
+        operator_chain.close()
     assert log[3:] == ["close a", "close b", "close c"]
-    made.close()
+    operator_chain.close()
     assert len(log) == 6, "each operator is closed only once"
 
 
 def test_unopened_operators_are_not_closed(log: list[str]) -> None:
-    made = chain(
+    operator_chain = chain(
         (MapSpec(function=Logged("a")), -1),
         (MapSpec(function=Logged("b", fails="open")), 0),
         outputs=[],
     )
     with pytest.raises(ValueError, match="open b"):
-        made.open()
-    assert made.failed_operator == "MapSpec-1"
-    made.close()
+        operator_chain.open()
+    assert operator_chain.failed_operator == "MapSpec-1"
+    operator_chain.close()
     assert log == ["open b", "close b"]
 
 
 def test_failed_mailbox_action_is_attributed_to_its_operator() -> None:
-    made = chain((MapSpec(function=str), -1), (MapSpec(function=int), 0), outputs=[])
-    made.blame_owner(lambda: None)
-    assert made.failed_operator is None
-    made.blame_owner([*made.operators.values()][1].resume)
-    assert made.failed_operator == "MapSpec-1"
+    operator_chain = chain((MapSpec(function=str), -1), (MapSpec(function=int), 0), outputs=[])
+    operator_chain.blame_owner(lambda: None)
+    assert operator_chain.failed_operator is None
+    operator_chain.blame_owner([*operator_chain.operators.values()][1].resume)
+    assert operator_chain.failed_operator == "MapSpec-1"
 
 
 def test_consumers_of_same_output_do_not_see_each_others_mutations() -> None:
@@ -150,15 +150,15 @@ def test_consumers_of_same_output_do_not_see_each_others_mutations() -> None:
         return row
 
     outputs = [CollectingOutput(), CollectingOutput(), CollectingOutput()]
-    made = chain(
+    operator_chain = chain(
         (MapSpec(function=lambda x: Row(x)), -1),
         (MapSpec(function=change), 0),
         (MapSpec(function=change), 0),
         outputs=[(0, "", outputs[0]), (1, "", outputs[1]), (2, "", outputs[2])],
     )
-    made.open()
-    made.process_batch(RecordBatch.from_rows([1, 2]))
-    assert [[e.value[0] for e in one.emitted] for one in outputs] == [
+    operator_chain.open()
+    operator_chain.process_batch(RecordBatch.from_rows([1, 2]))
+    assert [[e.value[0] for e in output.emitted] for output in outputs] == [
         [1, 2],
         [101, 102],
         [101, 102],
@@ -168,25 +168,25 @@ def test_consumers_of_same_output_do_not_see_each_others_mutations() -> None:
 def test_final_watermark_reaches_every_output_after_backpressure_ends() -> None:
     room = [True]
     first, second = CollectingOutput(lambda: room[0]), CollectingOutput()
-    made = chain(
+    operator_chain = chain(
         (FlatMapSpec(function=lambda x: range(x)), -1),
         (FilterSpec(function=lambda x: x % 2), 0),
         outputs=[(1, "", first), (0, "", second)],
     )
-    made.open()
+    operator_chain.open()
     room[0] = False
-    made.process_batch(RecordBatch.from_rows([5000]))
-    made.process_watermark(MAX_WATERMARK)
-    made.end_input(0)
-    assert made.suspended and not made.available()
+    operator_chain.process_batch(RecordBatch.from_rows([5000]))
+    operator_chain.process_watermark(MAX_WATERMARK)
+    operator_chain.end_input(0)
+    assert operator_chain.suspended and not operator_chain.available()
     room[0] = True
-    while made.suspended:
-        made.resume()
-    assert made.finish()
+    while operator_chain.suspended:
+        operator_chain.resume()
+    assert operator_chain.finish()
     for output, records in ((first, 2500), (second, 5000)):
         assert len(output.emitted) == records + 1
         assert output.emitted[-1].value == MAX_WATERMARK
-    assert made.records() == {"0": (1, 5000), "1": (5000, 2500)}
+    assert operator_chain.records() == {"0": (1, 5000), "1": (5000, 2500)}
 
 
 def _calls_of_ours(run: Callable[[], None]) -> Counter[str]:
@@ -229,14 +229,14 @@ class Nowhere(CollectingOutput):
 def test_number_of_internal_function_calls_does_not_grow_with_the_batch_size(
     spec: OperatorSpec, columns: bool
 ) -> None:
-    made = chain((spec, -1), outputs=[(0, "", Nowhere())], keys=(FieldKey((0,)),))
-    made.open()
+    operator_chain = chain((spec, -1), outputs=[(0, "", Nowhere())], keys=(FieldKey((0,)),))
+    operator_chain.open()
 
     def calls(rows: int) -> Counter[str]:
         batch = RecordBatch.from_rows([("abc"[i % 3], i) for i in range(rows)], type_info=PAIR)
         if columns:
             batch = RecordBatch.from_columns(batch.columns(), PAIR)
-        return _calls_of_ours(lambda: made.process_batch(batch))
+        return _calls_of_ours(lambda: operator_chain.process_batch(batch))
 
     calls(3000)
     more = calls(3000), calls(30_000)
@@ -261,5 +261,5 @@ def test_operator_output_reports_which_fields_downstream_operators_read(
     """If a record leaves the chain, any of its fields may be read."""
     head = MapSpec(function=lambda row: row)
     operators = [(step, index) for index, step in enumerate(steps)]
-    made = chain((head, -1), *operators, outputs=[(len(steps), "", CollectingOutput())])
-    assert made.operators["0"].output.fields_read() == fields  # type: ignore[attr-defined]
+    operator_chain = chain((head, -1), *operators, outputs=[(len(steps), "", CollectingOutput())])
+    assert operator_chain.operators["0"].output.fields_read() == fields  # type: ignore[attr-defined]

@@ -31,15 +31,15 @@ class Holds(Operator[HoldsSpec]):
 
     def __init__(self, spec: HoldsSpec) -> None:
         super().__init__(spec)
-        self.held: list[Any] = []
+        self.buffered: list[Any] = []
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        self.held += batch.rows()
+        self.buffered += batch.rows()
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
         self.suspended = self.spec.waits and not self.ready
         if not self.suspended:
-            rows, self.held = self.held, []
+            rows, self.buffered = self.buffered, []
             self.output.emit(RecordBatch.from_rows(rows))
 
     def finish(self) -> None:
@@ -53,88 +53,92 @@ def repeated(count: int) -> FlatMapSpec:
     return FlatMapSpec(function=lambda value: [value] * count)
 
 
-def prepare(made: Chain, room: list[bool]) -> None:
+def prepare(operator_chain: Chain, room: list[bool]) -> None:
     """Resume the chain until the barrier can pass, with the output full on every other attempt."""
     for _ in range(100):
-        if made.prepare_barrier(FIRST):
+        if operator_chain.prepare_barrier(FIRST):
             return
         room[0] = not room[0]
-        made.resume()
+        operator_chain.resume()
     pytest.fail("the barrier does not pass")
 
 
 def test_records_flushed_at_a_barrier_reach_the_next_operator_before_the_barrier_does() -> None:
     room = [True]
     output = CollectingOutput(lambda: room[0])
-    made = chain(
+    operator_chain = chain(
         (HoldsSpec(), -1), (repeated(3000), 0), (HoldsSpec(), 1), outputs=[(2, "", output)]
     )
-    made.open()
-    made.process_batch(RecordBatch.from_rows([1, 2, 3]))
+    operator_chain.open()
+    operator_chain.process_batch(RecordBatch.from_rows([1, 2, 3]))
     room[0] = False
-    prepare(made, room)
-    assert [one.value for one in output.emitted] == [n for n in (1, 2, 3) for _ in range(3000)]
+    prepare(operator_chain, room)
+    assert [element.value for element in output.emitted] == [
+        n for n in (1, 2, 3) for _ in range(3000)
+    ]
 
 
 def test_records_produced_by_a_mailbox_action_are_emitted_before_a_pending_barrier() -> None:
     output = CollectingOutput()
-    made = chain((HoldsSpec(), -1), (HoldsSpec(waits=True), 0), outputs=[(1, "", output)])
-    made.open()
-    first, second = made.operators.values()
-    assert not made.prepare_barrier(FIRST)
+    operator_chain = chain((HoldsSpec(), -1), (HoldsSpec(waits=True), 0), outputs=[(1, "", output)])
+    operator_chain.open()
+    first, second = operator_chain.operators.values()
+    assert not operator_chain.prepare_barrier(FIRST)
     first.process_batch(RecordBatch.from_rows(["late"]))
     second.ready = True  # type: ignore[attr-defined]
-    prepare(made, [True])
-    assert [one.value for one in output.emitted] == ["late"]
+    prepare(operator_chain, [True])
+    assert [element.value for element in output.emitted] == ["late"]
 
 
 def test_backpressuring_operator_blocks_input_but_not_checkpoint_barriers() -> None:
     output = CollectingOutput()
-    made = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[(1, "", output)])
-    made.open()
-    holds: Any = made.operators["1"]
+    operator_chain = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[(1, "", output)])
+    operator_chain.open()
+    holds: Any = operator_chain.operators["1"]
     holds.full = True
-    assert not made.available()
-    made.process_batch(RecordBatch.from_rows([1]))
-    made.resume()
-    assert made.suspended and len(holds.held) < 3000, "a full operator suspends its producer"
-    prepare(made, [True])
+    assert not operator_chain.available()
+    operator_chain.process_batch(RecordBatch.from_rows([1]))
+    operator_chain.resume()
+    assert operator_chain.suspended and len(holds.buffered) < 3000, (
+        "a full operator suspends its producer"
+    )
+    prepare(operator_chain, [True])
     assert len(output.emitted) == 3000
-    made.snapshot(FIRST)
-    assert not made.available()
+    operator_chain.snapshot(FIRST)
+    assert not operator_chain.available()
 
 
 def test_backpressuring_operator_that_needs_a_checkpoint_accepts_records_up_to_the_barrier() -> (
     None
 ):
-    made = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[])
-    made.open()
-    made.operators["1"].full = made.operators["1"].awaits_checkpoint = True
-    assert not made.available()
-    made.expects_barrier = True
-    assert made.available()
-    made.process_batch(RecordBatch.from_rows([1]))
-    assert not made.suspended
+    operator_chain = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[])
+    operator_chain.open()
+    operator_chain.operators["1"].full = operator_chain.operators["1"].awaits_checkpoint = True
+    assert not operator_chain.available()
+    operator_chain.expects_barrier = True
+    assert operator_chain.available()
+    operator_chain.process_batch(RecordBatch.from_rows([1]))
+    assert not operator_chain.suspended
 
 
 def test_backpressuring_operator_accepts_the_remaining_records_when_the_chain_finishes() -> None:
     output = CollectingOutput()
-    made = chain(
+    operator_chain = chain(
         (HoldsSpec(), -1), (repeated(3000), 0), (HoldsSpec(), 1), outputs=[(2, "", output)]
     )
-    made.open()
-    made.process_batch(RecordBatch.from_rows([1]))
-    made.operators["2"].full = True
-    assert made.finish(), "a full operator does not delay finish()"
+    operator_chain.open()
+    operator_chain.process_batch(RecordBatch.from_rows([1]))
+    operator_chain.operators["2"].full = True
+    assert operator_chain.finish(), "a full operator does not delay finish()"
     assert len(output.emitted) == 3000
 
 
 def test_aborting_a_checkpoint_restores_backpressure_that_was_lifted_for_its_barrier() -> None:
-    made = chain((HoldsSpec(waits=True), -1), outputs=[])
-    made.open()
-    assert not made.prepare_barrier(FIRST)
-    (holds,) = made.operators.values()
+    operator_chain = chain((HoldsSpec(waits=True), -1), outputs=[])
+    operator_chain.open()
+    assert not operator_chain.prepare_barrier(FIRST)
+    (holds,) = operator_chain.operators.values()
     holds.full = True
-    assert made.available()
-    made.notify_checkpoint(1, False)
-    assert not made.available()
+    assert operator_chain.available()
+    operator_chain.notify_checkpoint(1, False)
+    assert not operator_chain.available()

@@ -41,9 +41,9 @@ def test_sink_restores_its_pending_records():
     WRITTEN.clear()
     with OperatorHarness(LegacySinkSpec(function=SubtotalSink())) as harness:
         harness.process_elements(1, 2, 0, 4, 8)
-        kept = harness.snapshot()
+        snapshot = harness.snapshot()
         harness.process_elements(16)
-        harness.restore(kept)
+        harness.restore(snapshot)
         harness.process_elements(32, 0)
     assert WRITTEN == [3, 44]
 
@@ -78,13 +78,13 @@ def test_source_resumes_from_checkpointed_position():
 
 class RecordingListener(MapFunction, CheckpointListener):
     def open(self, runtime_context):
-        self.told = []
+        self.notified = []
 
     def map(self, value):
-        return list(self.told)
+        return list(self.notified)
 
     def notify_checkpoint_complete(self, checkpoint_id):
-        self.told.append(checkpoint_id)
+        self.notified.append(checkpoint_id)
 
 
 def test_checkpoint_listener_is_notified_of_completion():

@@ -42,11 +42,11 @@ def test_records_are_checked_against_a_declared_type_but_not_against_an_inferred
 
 
 def test_side_outputs_use_their_own_types() -> None:
-    made = converter(late=Types.SHORT())
-    assert made.side("late")(RecordBatch.from_rows([True])).rows() == [1]
+    conversion = converter(late=Types.SHORT())
+    assert conversion.side("late")(RecordBatch.from_rows([True])).rows() == [1]
     with pytest.raises(TypeMismatchError, match="43878"):
-        made.side("late")(RecordBatch.from_rows([43878]))
-    assert made.side("other")(RecordBatch.from_rows(["x"])).rows() == ["x"]
+        conversion.side("late")(RecordBatch.from_rows([43878]))
+    assert conversion.side("other")(RecordBatch.from_rows(["x"])).rows() == ["x"]
 
 
 NAMED = Types.ROW_NAMED(["a", "b"], [Types.INT(), Types.FLOAT()])
@@ -72,8 +72,8 @@ def test_best_effort_conversion_converts_only_compatible_records() -> None:
     short = 0.10000000149011612
     assert rows.rows() == [("x", 0.1), Row(a=1, b=short), Row(a=1, b=2.0), {"a": 1, "more": 2}]
     assert len(warnings) == 1
-    kept = converter(Types.INT(), Conversion.WHERE_POSSIBLE, warnings.append).main
-    assert kept(RecordBatch.from_rows([3_000_000_000, 1])).rows() == [3_000_000_000, 1]
+    convert = converter(Types.INT(), Conversion.WHERE_POSSIBLE, warnings.append).main
+    assert convert(RecordBatch.from_rows([3_000_000_000, 1])).rows() == [3_000_000_000, 1]
 
 
 def columns(*arrays: pa.Array) -> RecordBatch:

@@ -60,7 +60,7 @@ def test_replacing_a_field_in_a_list_of_records_works_for_all_record_types() -> 
         ([Row(5, 6), Row(7, 8)], "f1"),
         ([("a", 1), ["b", 2]], 1),
     ):
-        single = [replace_field(one, field, 9.0) for one in records]
+        single = [replace_field(record, field, 9.0) for record in records]
         changed = replace_fields(records, field, [9.0, 9.0])
         assert changed == single and list(map(type, changed)) == list(map(type, records))
     assert replace_fields([], "n", []) == []

@@ -151,7 +151,7 @@ def test_downstream_function_may_mutate_record_stored_in_state() -> None:
     specs = KeyedProcessSpec(function=Last()), MapSpec(function=negative)
     with OperatorHarness(*specs, keys=(lambda value: 0,)) as harness:
         harness.process_elements(*({"n": n} for n in range(1, 31)))
-        assert [one["before"] for one in harness.records] == [1, *range(1, 30)]
+        assert [record["before"] for record in harness.records] == [1, *range(1, 30)]
 
 
 def test_records_sharing_a_nested_object_are_copied_before_a_downstream_function_mutates_it() -> (
@@ -208,12 +208,12 @@ def test_operator_harness_detects_record_mutation_when_object_reuse_is_enabled()
         value.append(1)
         return 1
 
-    for function, record, told in (
+    for function, record, message in (
         (accumulating_mapper(), 1, "after it was emitted"),
         (grow, [1], "after it was passed to a function"),
     ):
         harness = OperatorHarness(MapSpec(function=function), configuration=REUSE)
-        with pytest.raises(AssertionError, match=told), harness:
+        with pytest.raises(AssertionError, match=message), harness:
             harness.process_elements(record, record)
 
 
@@ -256,7 +256,7 @@ class Passing(KeyedProcessFunction):
         self.by_n.put(value["n"], value)
         if last is not None:
             yield last
-            yield {"n": sum([one["n"] for one in self.all.get()]), "of": self.by_n.get(0)}
+            yield {"n": sum([item["n"] for item in self.all.get()]), "of": self.by_n.get(0)}
 
 
 def negative(value):
@@ -278,8 +278,8 @@ def test_state_emitted_by_read_only_function_is_safe_from_downstream_mutation(ba
 
     for seed in range(10):
         emitted = check_operator(make, script, seed)
-        found = [one.value["n"] for one in emitted if one.kind == "record"]
-        assert found == [-n for last in range(39) for n in (last, sum(range(last + 2)))]
+        values = [element.value["n"] for element in emitted if element.kind == "record"]
+        assert values == [-n for last in range(39) for n in (last, sum(range(last + 2)))]
     with make(None) as harness:
         first, _ = harness.chain.operators.values()
         assert first.only_reads

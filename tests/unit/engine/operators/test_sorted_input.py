@@ -183,17 +183,17 @@ class Shows(KeyedCoProcessFunction):
 
 def model(records: Sequence[tuple[int, Any, int, int | None]]) -> list[Any]:
     """Return the expected output of `Shows` in BATCH mode, computed one record at a time."""
-    given = []
+    expected = []
     for key in sorted({record[1] for record in records}, key=encode_key):
-        own = [record for record in records if record[1] == key]
-        own.sort(key=lambda one: (NO_TIMESTAMP if one[3] is None else one[3], one[0]))
+        of_key = [record for record in records if record[1] == key]
+        of_key.sort(key=lambda entry: (NO_TIMESTAMP if entry[3] is None else entry[3], entry[0]))
         seen = []
-        for side, _, value, time in own:
+        for side, _, value, time in of_key:
             seen.append((side, value))
-            given.append((key, time, list(seen)))
+            expected.append((key, time, list(seen)))
         timers = sorted({value for _, value in seen if value % 3 == 0})
-        given += [(key, timer, len(seen)) for timer in timers]
-    return given
+        expected += [(key, timer, len(seen)) for timer in timers]
+    return expected
 
 
 keys = st.one_of(st.integers(0, 3), st.sampled_from(["", "a", "b"]), st.tuples(st.integers(0, 1)))
@@ -250,9 +250,11 @@ def test_records_spilled_to_disk_many_times_are_merged_in_key_and_timestamp_orde
         file = order.runs._file
     assert file.closed
     ordered = sorted(
-        zip(records, stamps, strict=True), key=lambda one: (encode_key(one[0][0]), one[1])
+        zip(records, stamps, strict=True), key=lambda entry: (encode_key(entry[0][0]), entry[1])
     )
-    assert [one[:3] for one in harness.records] == [(*record, time) for record, time in ordered]
+    assert [record[:3] for record in harness.records] == [
+        (*record, time) for record, time in ordered
+    ]
 
 
 def test_unwritable_spill_directory_error_names_directory() -> None:
@@ -275,15 +277,15 @@ def test_nan_remains_single_key_after_spilling() -> None:
         harness.process_elements((float("nan"), 1), (1.0, 2))
         harness.process_elements((float("nan"), 3), (1, 4))
         harness.end_input()
-    assert [(one[1], one[-1]) for one in harness.records] in (
+    assert [(record[1], record[-1]) for record in harness.records] in (
         [(1, 1), (3, 2), (2, 1), (4, 2)],
         [(2, 1), (4, 2), (1, 1), (3, 2)],
     )
 
 
 def test_count_windows_of_a_nan_key_continue_across_batches_of_sorted_records() -> None:
-    def add(one: Any, other: Any) -> Any:
-        return (one[0], one[1] + other[1])
+    def add(total: Any, other: Any) -> Any:
+        return (total[0], total[1] + other[1])
 
     windows = WindowSpec(assigner=CountTumblingWindowAssigner(10), aggregation=add)
     with in_batch_mode(windows) as harness:
@@ -461,7 +463,7 @@ def test_columnar_input_is_processed_in_key_order() -> None:
         harness.process_batch(batch)
         harness.end_input()
     expected = sorted(rows, key=lambda row: (encode_key(row[0]), row[1]))
-    assert [one[:2] for one in harness.records] == expected
+    assert [record[:2] for record in harness.records] == expected
 
 
 def test_records_keep_arrival_order_when_sorting_is_disabled() -> None:
@@ -473,7 +475,7 @@ def test_records_keep_arrival_order_when_sorting_is_disabled() -> None:
         CountPerKey(), first, batch=True, configuration=options
     ) as harness:
         harness.process_elements(("b", 1), ("a", 2))
-        assert [one[:2] for one in harness.records] == [("b", 1), ("a", 2)]
+        assert [record[:2] for record in harness.records] == [("b", 1), ("a", 2)]
 
 
 def test_timers_fire_at_end_of_input_without_batch_state_backend() -> None:
@@ -504,9 +506,9 @@ TUMBLING = TumblingEventTimeWindows.of(Time.milliseconds(10))
 SLIDING = SlidingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(4))
 SESSIONS = EventTimeSessionWindows.with_gap(Time.milliseconds(3))
 WINDOWS = [
-    WindowSpec(assigner=assigner, **said)
+    WindowSpec(assigner=assigner, **options)
     for assigner in (TUMBLING, SLIDING, SESSIONS)
-    for said in ({"function": Contents()}, {"aggregation": lambda a, b: (*a, b[1])})
+    for options in ({"function": Contents()}, {"aggregation": lambda a, b: (*a, b[1])})
 ]
 JOINS = [
     WindowJoinSpec(assigner=assigner, function=lambda left, right: (left, right))
@@ -530,9 +532,9 @@ def test_batch_windows_match_streaming_windows_on_time_ordered_input(
     # Keep timestamps unique because the order of records with equal timestamps is unspecified.
     records = list({time: (time, key, side % inputs) for time, key, side in records}.values())
 
-    def played(given: Sequence[Any], **options: Any) -> list[Any]:
+    def played(records: Sequence[Any], **options: Any) -> list[Any]:
         with OperatorHarness(spec, keys=(first,) * inputs, **options) as harness:
-            for time, key, side in given:
+            for time, key, side in records:
                 harness.process_element((key, time), time, input=side)
             harness.end_input()
         return sorted(harness.records)

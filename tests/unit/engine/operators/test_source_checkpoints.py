@@ -27,7 +27,7 @@ def test_collection_source_is_exactly_once(seed):
 @pytest.mark.parametrize("seed", range(8))
 def test_file_source_is_exactly_once(tmp_path, seed):
     for number in range(10):
-        (tmp_path / str(number)).write_text("".join(f"{one}\n" for one in range(number, 100, 10)))
+        (tmp_path / str(number)).write_text("".join(f"{n}\n" for n in range(number, 100, 10)))
     lines = StreamFormat.text_line_format()
     source = FileSource.for_record_stream_format(lines, str(tmp_path)).build()
     check_source(source, map(str, range(100)), seed)

@@ -96,13 +96,13 @@ def test_window_operator_matches_a_reference_implementation_of_flink_window_sema
 ) -> None:
     windows, options = ASSIGNERS[assigner]
     event_time = options.get("event_time", True)
-    ours, theirs = trigger
-    if theirs is None:
-        ours, theirs = windows.get_default_trigger(None), model.Trigger(event_time)
+    ours, model_trigger = trigger
+    if model_trigger is None:
+        ours, model_trigger = windows.get_default_trigger(None), model.Trigger(event_time)
     if purging:
-        ours, theirs = PurgingTrigger.of(ours), model.Purging(theirs)
+        ours, model_trigger = PurgingTrigger.of(ours), model.Purging(model_trigger)
     expected = model.WindowModel(
-        trigger=theirs, evict=evictor[1], lateness_ms=lateness_ms * event_time, **options
+        trigger=model_trigger, evict=evictor[1], lateness_ms=lateness_ms * event_time, **options
     )
     spec = WindowSpec(
         assigner=windows,
@@ -114,26 +114,26 @@ def test_window_operator_matches_a_reference_implementation_of_flink_window_sema
     )
     greatest, watermark = 0, -100
     with OperatorHarness(spec, keys=(lambda value: value[0],), side_outputs=["late"]) as harness:
-        for index, (what, by) in enumerate(steps):
+        for index, (action, by) in enumerate(steps):
             seen = len(harness.records)
-            if what == "watermark":
+            if action == "watermark":
                 if greatest - by > watermark:  # watermarks must increase
                     watermark = greatest - by
                     harness.process_watermark(watermark)
                     expected.advance_watermark(watermark)
-            elif what == "time":
+            elif action == "time":
                 harness.advance_time(by)
                 expected.advance_time(by)
             else:
                 time = max(0, greatest + by)
                 greatest = max(greatest, time)
-                harness.process_element((what, index), time)
-                expected.element(what, (what, index), time)
+                harness.process_element((action, index), time)
+                expected.element(action, (action, index), time)
             # The firing order of windows and the element order after a merge are unspecified.
             fired = [(key, window, sorted(values)) for key, window, values in expected.fired]
-            found = [
+            actual = [
                 (key, window, sorted(values)) for key, window, values in harness.records[seen:]
             ]
-            assert sorted(found) == sorted(fired), steps[: index + 1]
+            assert sorted(actual) == sorted(fired), steps[: index + 1]
             expected.fired = []
         assert harness.side_output("late") == expected.late

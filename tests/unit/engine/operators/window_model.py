@@ -93,17 +93,17 @@ class WindowModel:
         """Apply a trigger result, which contains "fire", "purge", both or neither."""
         contents = self._contents.get((key, state_window))
         if "fire" in result and contents:
-            shown = contents if self._evict is None else self._evict[0](contents)
-            self.fired.append((key, window, [value for value, _ in shown]))
+            visible = contents if self._evict is None else self._evict[0](contents)
+            self.fired.append((key, window, [value for value, _ in visible]))
             if self._evict is not None:
-                self._contents[key, state_window] = self._evict[1](shown)
+                self._contents[key, state_window] = self._evict[1](visible)
         if "purge" in result:
             self._contents.pop((key, state_window), None)
 
     def _fire(self, event_time: bool, until: int) -> None:
         timers = self.timers[event_time]
         while due := [timer for timer in timers if timer[0] <= until]:
-            timer = min(due, key=lambda one: one[0])
+            timer = min(due, key=lambda entry: entry[0])
             del timers[timer]
             time, key, window = timer
             state_window = window
@@ -120,24 +120,26 @@ class WindowModel:
 
     def _add_window(self, key: Any, new: Window) -> Window:
         """Merge a new window with overlapping or adjacent windows and return the result."""
-        known = self._state_windows.setdefault(key, {})
+        state_windows_of_key = self._state_windows.setdefault(key, {})
         # Flink does not specify the merge order. Sort, because evictors depend on it.
-        touched = sorted(one for one in known if one[0] <= new[1] and new[0] <= one[1])
+        touched = sorted(
+            other for other in state_windows_of_key if other[0] <= new[1] and new[0] <= other[1]
+        )
         if not touched:
-            known[new] = new
+            state_windows_of_key[new] = new
             return new
         merged = min(new[0], *(w[0] for w in touched)), max(new[1], *(w[1] for w in touched))
-        state_windows = [known.pop(one) for one in touched]
-        known[merged] = state_windows[0]
+        state_windows = [state_windows_of_key.pop(other) for other in touched]
+        state_windows_of_key[merged] = state_windows[0]
         if touched == [merged]:
             return merged
         self._trigger.on_merge(self, key, merged, touched)
-        for one in touched:
-            if one != merged:
-                self._trigger.clear(self, key, one)
-                self.timers[self._event_time].pop((self._end_of_life(one), key, one), None)
-        for one in state_windows[1:]:
-            if others := self._contents.pop((key, one), []):  # empty if purged
+        for other in touched:
+            if other != merged:
+                self._trigger.clear(self, key, other)
+                self.timers[self._event_time].pop((self._end_of_life(other), key, other), None)
+        for other in state_windows[1:]:
+            if others := self._contents.pop((key, other), []):  # empty if purged
                 self._contents.setdefault((key, state_windows[0]), []).extend(others)
         return merged
 
@@ -190,7 +192,7 @@ class Counting(Trigger):
         model.state.pop((key, window), None)
 
     def on_merge(self, model: WindowModel, key: Any, into: Window, merged: list[Window]) -> None:
-        counts = [model.state.pop((key, one), 0) for one in merged]
+        counts = [model.state.pop((key, other), 0) for other in merged]
         if any(counts):
             model.state[key, into] = sum(counts)
 
@@ -231,7 +233,7 @@ class Continuous(Trigger):
             model.timers[self._event_time].pop((when, key, window), None)
 
     def on_merge(self, model: WindowModel, key: Any, into: Window, merged: list[Window]) -> None:
-        awaited = [model.state.pop((key, one)) for one in merged if (key, one) in model.state]
+        awaited = [model.state.pop((key, other)) for other in merged if (key, other) in model.state]
         if awaited:
             model.state[key, into] = min(awaited)
             model.timers[self._event_time][min(awaited), key, into] = None
@@ -278,7 +280,7 @@ def last(count: int) -> Callable[[list[Element]], list[Element]]:
 def recent(size: int) -> Callable[[list[Element]], list[Element]]:
     """Return a model of TimeEvictor."""
     return lambda elements: [
-        one for one in elements if one[1] > max(time for _, time in elements) - size
+        element for element in elements if element[1] > max(time for _, time in elements) - size
     ]
 
 

@@ -63,9 +63,9 @@ def ask(
 
 def test_only_get_routes_are_available_with_read_only_access() -> None:
     """A new route with the wrong access level would be open to unauthenticated clients."""
-    reading = {one.method for one in served() if one.access is Access.READ}
+    reading = {route.method for route in served() if route.access is Access.READ}
     assert reading == {"GET"}
-    tokens = {(one.method, one.path) for one in served() if one.access is Access.TOKEN}
+    tokens = {(route.method, route.path) for route in served() if route.access is Access.TOKEN}
     assert tokens == {
         ("POST", "/jobs"),
         ("DELETE", "/cluster"),

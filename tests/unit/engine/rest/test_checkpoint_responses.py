@@ -46,10 +46,12 @@ def job() -> views.JobView:
 
 
 def test_checkpoint_history_lists_newest_first(job: views.JobView) -> None:
-    told = shapes.statistics(job.checkpoints)
-    assert told["counts"] == dict(restored=0, total=3, in_progress=1, completed=1, failed=1)
-    waiting, failed, completed = told["history"]
-    assert told["latest"] == dict(completed=completed, failed=failed, savepoint=None, restored=None)
+    response = shapes.statistics(job.checkpoints)
+    assert response["counts"] == dict(restored=0, total=3, in_progress=1, completed=1, failed=1)
+    waiting, failed, completed = response["history"]
+    assert response["latest"] == dict(
+        completed=completed, failed=failed, savepoint=None, restored=None
+    )
     assert waiting.keys() == FIELDS | {"waits_for"}
     assert (waiting["className"], waiting["waits_for"]) == ("in_progress", "Map (1/2)")
     assert (waiting["num_subtasks"], waiting["num_acknowledged_subtasks"]) == (3, 2)
@@ -81,43 +83,47 @@ def test_checkpoint_details_are_reported_per_vertex(job: views.JobView) -> None:
 def test_checkpoint_details_are_reported_per_subtask(job: views.JobView) -> None:
     assert job.checkpoints is not None
     record = job.checkpoints.history.checkpoints[-1]
-    [vertex] = [one for one in job.vertices if one.id == vertex_id("map")]
-    told = shapes.subtasks(record, shapes.parts_of(record, job, vertex))
-    pending, there = told["subtasks"]
+    [vertex] = [vertex for vertex in job.vertices if vertex.id == vertex_id("map")]
+    response = shapes.subtasks(record, shapes.parts_of(record, job, vertex))
+    pending, there = response["subtasks"]
     assert pending == {"className": "pending", "index": 0, "status": "pending_or_failed"}
     assert (there["index"], there["ack_timestamp"]) == (1, 3040)
     assert (there["checkpoint"], there["start_delay"]) == ({"sync": 2, "async": 3}, 4)
     assert there["alignment"]["duration"] == 1
-    assert told["summary"]["checkpoint_duration"]["async"]["max"] == 3
+    assert response["summary"]["checkpoint_duration"]["async"]["max"] == 3
 
 
 def test_statistics_include_savepoints_and_restores() -> None:
     watched = WatchedJob()
     watched.hear(msg.SavepointRequested(msg.Savepoint("request", "/s", stop=True), 500))
     watched.history.restored(7, 100, "/old/chk-7", is_savepoint=False)
-    told = shapes.statistics(view(watched).checkpoints)
-    assert told["counts"]["restored"] == 1
-    assert told["latest"]["restored"] == {
+    response = shapes.statistics(view(watched).checkpoints)
+    assert response["counts"]["restored"] == 1
+    assert response["latest"]["restored"] == {
         "id": 7,
         "restore_timestamp": 100,
         "is_savepoint": False,
         "external_path": "/old/chk-7",
     }
-    [savepoint] = told["history"]
+    [savepoint] = response["history"]
     assert (savepoint["is_savepoint"], savepoint["savepointFormat"]) == (True, "CANONICAL")
     assert savepoint["checkpoint_type"] == "SYNC_SAVEPOINT"
 
 
 def test_removed_checkpoints_are_reported_as_discarded(job: views.JobView) -> None:
     assert job.checkpoints is not None
-    told = shapes.statistics(replace(job.checkpoints, removed=True))
-    assert told["latest"]["completed"]["discarded"]
+    response = shapes.statistics(replace(job.checkpoints, removed=True))
+    assert response["latest"]["completed"]["discarded"]
     assert not shapes.statistics(job.checkpoints)["latest"]["completed"]["discarded"]
 
 
 def test_checkpoint_config_reflects_job_settings(job: views.JobView) -> None:
-    told = shapes.config(job)
-    assert (told["mode"], told["interval"], told["timeout"]) == ("exactly_once", 1000, 500)
-    assert told["externalization"] == {"enabled": True, "delete_on_cancellation": False}
-    assert told["tolerable_failed_checkpoints"] == 100
-    assert told["checkpoint_storage"] == "FileSystemCheckpointStorage"
+    response = shapes.config(job)
+    assert (response["mode"], response["interval"], response["timeout"]) == (
+        "exactly_once",
+        1000,
+        500,
+    )
+    assert response["externalization"] == {"enabled": True, "delete_on_cancellation": False}
+    assert response["tolerable_failed_checkpoints"] == 100
+    assert response["checkpoint_storage"] == "FileSystemCheckpointStorage"

@@ -43,7 +43,10 @@ def test_log_endpoints_serve_log_files_keeping_only_the_end_of_oversized_ones(
     assert ask("/jobmanager/stdout", log).text == "printed"
     assert ask("/jobmanager/logs/jm.out", log).text == "printed"
     listed = ask("/jobmanager/logs", log).json()["logs"]
-    assert [(one["name"], one["size"]) for one in listed] == [("jm.log", 3_200_000), ("jm.out", 7)]
+    assert [(entry["name"], entry["size"]) for entry in listed] == [
+        ("jm.log", 3_200_000),
+        ("jm.out", 7),
+    ]
 
 
 @pytest.mark.parametrize("path", ["log", "stdout", "logs/x", "logs/..%2Fx"])
@@ -68,5 +71,5 @@ def test_metrics_endpoints_report_no_slots_when_the_cluster_has_no_taskmanagers(
 
 def test_thread_dump_includes_main_thread() -> None:
     threads = ask("/jobmanager/thread-dump").json()["threadInfos"]
-    (main,) = [one for one in threads if one["threadName"] == "MainThread"]
+    (main,) = [thread for thread in threads if thread["threadName"] == "MainThread"]
     assert "thread_dump" in main["stringifiedThreadInfo"]

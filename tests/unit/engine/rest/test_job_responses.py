@@ -38,13 +38,18 @@ def test_percentiles_in_subtask_summaries_match_flink(
 
 def test_stack_trace_starts_with_failure_reason() -> None:
     """Dashboards and scripts show only the first line."""
-    told = 'Traceback (most recent call last):\n  File "job.py"\nValueError: no price\nin line 7\n'
+    traceback = (
+        'Traceback (most recent call last):\n  File "job.py"\nValueError: no price\nin line 7\n'
+    )
     failure = pb.Failure(
-        error_class="ValueError", message="no price\nin line 7", traceback=told, detail="in Map"
+        error_class="ValueError",
+        message="no price\nin line 7",
+        traceback=traceback,
+        detail="in Map",
     )
     view = FailureView(failure, 0, "Map (1/2)#0", "manager", "host", 0, 0)
     entry = job_responses._history_entry(view)
-    assert entry["stacktrace"] == f"ValueError: no price\n{told}in Map"
+    assert entry["stacktrace"] == f"ValueError: no price\n{traceback}in Map"
 
 
 def test_failure_without_traceback_does_not_repeat_message() -> None:
@@ -90,14 +95,23 @@ def test_backpressure_response_uses_the_current_metrics_of_running_subtasks_only
     )
     answer = job_responses.back_pressure(vertex, now_ms=7)
     assert answer["backpressureLevel"] == "high"
-    (one,) = answer["subtasks"]
-    assert (one["subtask"], one["ratio"], one["busyRatio"], one["idleRatio"]) == (1, 0.9, 0.1, 0.0)
+    (subtask,) = answer["subtasks"]
+    assert (subtask["subtask"], subtask["ratio"], subtask["busyRatio"], subtask["idleRatio"]) == (
+        1,
+        0.9,
+        0.1,
+        0.0,
+    )
 
 
 def test_terminated_task_keeps_its_record_counts_but_reports_zero_per_second_rates() -> None:
     """Otherwise, sums of rates across subtasks or jobs would include the task indefinitely."""
-    told = {"Map.numRecordsIn": 9.0, "Map.numRecordsInPerSecond": 3.0, "numRecordsInPerSecond": 3.0}
-    running = metrics.attempt_metrics(attempt(0, ExecutionState.RUNNING, **told).current)
-    ended = metrics.attempt_metrics(attempt(0, ExecutionState.CANCELED, **told).current)
-    assert [running[name] for name in told] == [9, 3, 3]
-    assert [ended[name] for name in told] == [9, 0, 0]
+    reported = {
+        "Map.numRecordsIn": 9.0,
+        "Map.numRecordsInPerSecond": 3.0,
+        "numRecordsInPerSecond": 3.0,
+    }
+    running = metrics.attempt_metrics(attempt(0, ExecutionState.RUNNING, **reported).current)
+    ended = metrics.attempt_metrics(attempt(0, ExecutionState.CANCELED, **reported).current)
+    assert [running[name] for name in reported] == [9, 3, 3]
+    assert [ended[name] for name in reported] == [9, 0, 0]

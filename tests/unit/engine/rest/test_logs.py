@@ -57,7 +57,7 @@ def test_invalid_start_parameter_returns_400(tmp_path: Path, start: str) -> None
 
 
 @pytest.mark.parametrize(
-    ("wanted", "status", "text", "content_range"),
+    ("byte_range", "status", "text", "content_range"),
     [
         ("bytes=0-3", 206, "0123", "bytes 0-3/10"),
         ("bytes=8-", 206, "89", "bytes 8-9/10"),
@@ -72,9 +72,9 @@ def test_invalid_start_parameter_returns_400(tmp_path: Path, start: str) -> None
     ],
 )
 def test_range_header_selects_bytes(
-    tmp_path: Path, wanted: str, status: int, text: str, content_range: str | None
+    tmp_path: Path, byte_range: str, status: int, text: str, content_range: str | None
 ) -> None:
-    answer = ask(tmp_path, headers={"Range": wanted})
+    answer = ask(tmp_path, headers={"Range": byte_range})
     assert (answer.status_code, answer.text) == (status, text)
     assert answer.headers.get("content-range") == content_range
 

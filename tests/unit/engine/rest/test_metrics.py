@@ -38,9 +38,9 @@ def test_metric_values_are_strings_as_in_flink() -> None:
 def test_job_manager_metrics_use_flink_names() -> None:
     cluster = ClusterView(2, 8, 3, 1, 0, 0, 0)
     values = metrics.job_manager_metrics(cluster, 1000, 4000)
-    wanted = ("numRegisteredTaskManagers", "taskSlotsTotal", "taskSlotsAvailable", "numRunningJobs")
-    assert [values[name] for name in wanted] == [2, 8, 3, 1]
-    heap = [values[f"Status.JVM.Memory.Heap.{what}"] for what in ("Used", "Committed", "Max")]
+    names = ("numRegisteredTaskManagers", "taskSlotsTotal", "taskSlotsAvailable", "numRunningJobs")
+    assert [values[name] for name in names] == [2, 8, 3, 1]
+    heap = [values[f"Status.JVM.Memory.Heap.{measure}"] for measure in ("Used", "Committed", "Max")]
     assert heap == [1000, 1000, 4000], "dashboards divide by Heap.Max"
 
 

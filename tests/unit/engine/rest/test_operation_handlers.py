@@ -63,14 +63,14 @@ def test_failed_savepoint_disposal_reports_its_failure_cause(tmp_path: Path) -> 
 
     async def check(client: httpx.AsyncClient) -> None:
         for _ in range(2):  # a client retries if the response is lost
-            begun = await client.post("/savepoint-disposal", json=body)
-            assert (begun.status_code, begun.json()) == (202, {"request-id": "t"})
+            accepted = await client.post("/savepoint-disposal", json=body)
+            assert (accepted.status_code, accepted.json()) == (202, {"request-id": "t"})
         while True:
             await asyncio.sleep(0)  # the in-process client and server never yield
-            told = (await client.get("/savepoint-disposal/t")).json()
-            if told["status"]["id"] == "COMPLETED":
+            body_of_status = (await client.get("/savepoint-disposal/t")).json()
+            if body_of_status["status"]["id"] == "COMPLETED":
                 break
-        cause = told["operation"]["failure-cause"]
+        cause = body_of_status["operation"]["failure-cause"]
         assert cause["message"] == f"{tmp_path} is not a savepoint"
 
     serve(check)

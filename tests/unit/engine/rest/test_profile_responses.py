@@ -32,11 +32,11 @@ SECOND = pb.Profiled(lines=[PARSE], stacks=[stack([0], 10, vertex_id="m", subtas
 
 
 def test_flame_graph_groups_call_stacks_by_vertex_and_subtask() -> None:
-    told = flame_graph(JOB, [FIRST, SECOND], None)
-    assert (told["name"], told["time"], told["cpu"]) == ("prices", 100.0, 50.0)
-    of_map, others = told["children"]
+    root = flame_graph(JOB, [FIRST, SECOND], None)
+    assert (root["name"], root["time"], root["cpu"]) == ("prices", 100.0, 50.0)
+    of_map, others = root["children"]
     assert (of_map["name"], of_map["time"]) == ("Map", 90.0)
-    assert [one["name"] for one in of_map["children"]] == ["subtask 0", "subtask 1"]
+    assert [child["name"] for child in of_map["children"]] == ["subtask 0", "subtask 1"]
     [parse] = of_map["children"][0]["children"]  # negligible stacks are omitted
     [loads] = parse.pop("children")
     assert parse == {
@@ -48,5 +48,5 @@ def test_flame_graph_groups_call_stacks_by_vertex_and_subtask() -> None:
 
 
 def test_flame_graph_filters_by_vertex() -> None:
-    assert [one["name"] for one in flame_graph(JOB, [FIRST], "m")["children"]] == ["Map"]
+    assert [child["name"] for child in flame_graph(JOB, [FIRST], "m")["children"]] == ["Map"]
     assert flame_graph(JOB, [FIRST], "x")["children"] == []

@@ -86,7 +86,9 @@ def test_user_metrics_are_exported() -> None:
     assert math.isnan(*samples.of(f"{OPERATOR}_ratio"))
     assert samples.of(f"{OPERATOR}_worst") == [-math.inf]
     assert samples.of(f"{OPERATOR}_orders") == [0]
-    spread = [samples.of(f"{OPERATOR}_length_{of}") for of in ("count", "sum", "min", "max")]
+    spread = [
+        samples.of(f"{OPERATOR}_length_{statistic}") for statistic in ("count", "sum", "min", "max")
+    ]
     assert spread == [[1], [4], [4], [4]]
     assert samples.of(f"{OPERATOR}_shop_visits") == [1]
 
@@ -136,9 +138,9 @@ def test_alert_rules_and_grafana_dashboard_reference_existing_metrics() -> None:
     )
     there = page_of(group).keys() | read(page).keys()
     for name in ("prometheus-rules.yml", "grafana-board.json"):
-        asked = set(re.findall(r"\bflink_\w+", (CONF / name).read_text()))
-        assert len(asked) > 5
-        assert asked <= there
+        used_metrics = set(re.findall(r"\bflink_\w+", (CONF / name).read_text()))
+        assert len(used_metrics) > 5
+        assert used_metrics <= there
 
 
 def test_duplicate_series_keeps_last_value() -> None:
@@ -156,8 +158,10 @@ def test_secured_metrics_endpoint_requires_a_token_with_read_access() -> None:
         app = create_app(manager, configuration, token="t", token_for_all=True)
         transport = httpx.ASGITransport(app)
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
-            shown = {"Authorization": f"Bearer {view_token('t')}"}
-            answers = [await client.get("/metrics", headers=headers) for headers in ({}, shown)]
+            authorized = {"Authorization": f"Bearer {view_token('t')}"}
+            answers = [
+                await client.get("/metrics", headers=headers) for headers in ({}, authorized)
+            ]
         await manager.close(grace_s=0.1)
         return answers
 

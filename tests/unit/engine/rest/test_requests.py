@@ -31,7 +31,7 @@ def test_aggregation_names_are_case_insensitive() -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "wanted"),
+    ("query", "expected"),
     [
         ("", [0, 1, 2, 3, 4, 5]),
         ("subtasks=1", [1]),
@@ -41,9 +41,9 @@ def test_aggregation_names_are_case_insensitive() -> None:
         ("subtasks=-1", []),
     ],
 )
-def test_subtasks_parameter_accepts_indexes_and_ranges(query: str, wanted: list[int]) -> None:
+def test_subtasks_parameter_accepts_indexes_and_ranges(query: str, expected: list[int]) -> None:
     chosen = requests.subtask_filter(asked(query))
-    assert [index for index in range(6) if chosen(index)] == wanted
+    assert [index for index in range(6) if chosen(index)] == expected
 
 
 @pytest.mark.parametrize("digits", ["9" * 19, "9" * 5000])

@@ -97,9 +97,9 @@ VERTEX_KEYS |= {"start-time", "end-time", "duration", "tasks", "metrics"}
 VERTEX_KEYS |= {"busy-max", "back-pressured-max", "read-rate", "write-rate"}  # flowyarn only
 SUBTASK_KEYS = {"subtask", "status", "attempt", "host", "endpoint", "start-time", "end-time"}
 SUBTASK_KEYS |= {"duration", "metrics", "taskmanager-id", "status-duration", "start_time"}
-IO_KEYS = {f"{way}-{what}" for way in ("read", "write") for what in ("bytes", "records")}
+IO_KEYS = {f"{way}-{measure}" for way in ("read", "write") for measure in ("bytes", "records")}
 IO_KEYS |= {f"{key}-complete" for key in IO_KEYS}
-IO_KEYS |= {f"accumulated-{what}-time" for what in ("backpressured", "idle", "busy")}
+IO_KEYS |= {f"accumulated-{state}-time" for state in ("backpressured", "idle", "busy")}
 
 
 def test_job_details_match_flink_schema() -> None:
@@ -117,7 +117,7 @@ def test_job_details_match_flink_schema() -> None:
 
 def test_vertex_details_match_flink_schema() -> None:
     details = get(f"/jobs/{JOB}/vertices/{VERTEX}")
-    assert [set(one) for one in details["subtasks"]] == [SUBTASK_KEYS] * 2
+    assert [set(subtask) for subtask in details["subtasks"]] == [SUBTASK_KEYS] * 2
     for path in ("subtasks/1", "subtasks/1/attempts/0"):
         subtask = get(f"/jobs/{JOB}/vertices/{VERTEX}/{path}")
         assert (subtask["subtask"], subtask["attempt"], subtask["status"]) == (1, 0, "SCHEDULED")
@@ -193,9 +193,9 @@ def test_submission_requires_token_and_valid_job_graph() -> None:
             assert answer.status_code == 400 and "cannot be read" in answer.text
         answer = await client.post("/v1/jobs", files=parts, headers=PROVED)
         assert (answer.status_code, answer.json()) == (202, {"jobUrl": f"/jobs/{JOB}"})
-        again = await client.post("/jobs", files=parts, headers=PROVED)
-        assert again.status_code == 400
-        assert "already been submitted" in again.json()["errors"][0]
+        repeated = await client.post("/jobs", files=parts, headers=PROVED)
+        assert repeated.status_code == 400
+        assert "already been submitted" in repeated.json()["errors"][0]
 
     serve(check, job=False)
 
@@ -230,9 +230,9 @@ def test_non_loopback_server_requires_token() -> None:
 def test_config_endpoint_masks_secrets() -> None:
     async def check(client: httpx.AsyncClient) -> None:
         answer = await client.get("/jobmanager/config", headers=PROVED)
-        shown = {one["key"]: one["value"] for one in answer.json()}
-        assert shown["security.rest.token"] == "******"
-        assert shown["rest.bind-address"] == "127.0.0.1"
+        options = {entry["key"]: entry["value"] for entry in answer.json()}
+        assert options["security.rest.token"] == "******"
+        assert options["rest.bind-address"] == "127.0.0.1"
 
     serve(check)
 
@@ -246,7 +246,7 @@ def test_routes_are_documented() -> None:
     jobs = JobHandlers(manager, Configuration())
     cluster = ClusterHandlers(manager, Configuration(), None)
     served = routes(jobs, cluster, OperationHandlers(manager))
-    assert all(one.endpoint.__doc__ for one in served)
+    assert all(route.endpoint.__doc__ for route in served)
 
 
 def test_submission_returns_507_when_disk_is_full(monkeypatch: pytest.MonkeyPatch) -> None:

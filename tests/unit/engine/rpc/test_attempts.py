@@ -12,10 +12,10 @@ def test_attempt_id_prefixes_increase_with_each_restart_and_leader_change() -> N
         run_prefix(JOB, *run)
         for run in [("1-a0", 0), ("1-a0", 1), ("1-a0", 300), ("2-b0", 17), ("10-c0", 2)]
     ]
-    assert runs == sorted(runs) and {len(one) for one in runs} == {RUN_DIGITS}
+    assert runs == sorted(runs) and {len(run) for run in runs} == {RUN_DIGITS}
     for index, run in enumerate(runs):
-        later = [is_later(f"{one}ffff-0", run) for one in runs]
-        assert later == [other > index for other in range(len(runs))]
+        verdicts = [is_later(f"{other_run}ffff-0", run) for other_run in runs]
+        assert verdicts == [other > index for other in range(len(runs))]
 
 
 def test_attempt_of_another_job_is_not_considered_a_later_attempt() -> None:

@@ -11,21 +11,21 @@ SECRET = b"s" * 32
 
 
 def test_challenge_response_computed_with_the_same_secret_is_accepted() -> None:
-    ours, theirs = auth.new_nonce(), auth.new_nonce()
-    proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=theirs)
-    assert auth.verify(SECRET, "client", theirs, ours, proof)
+    ours, peer_nonce = auth.new_nonce(), auth.new_nonce()
+    proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=peer_nonce)
+    assert auth.verify(SECRET, "client", peer_nonce, ours, proof)
 
 
-@pytest.mark.parametrize("what", ["secret", "role", "nonce", "proof", "short"])
-def test_challenge_response_with_a_wrong_secret_role_or_nonce_is_rejected(what: str) -> None:
-    ours, theirs = auth.new_nonce(), auth.new_nonce()
-    proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=theirs)
-    secret = b"t" * 32 if what == "secret" else SECRET
-    role = "server" if what == "role" else "client"
-    own = auth.new_nonce() if what == "nonce" else ours
-    peer = theirs[:5] if what == "short" else theirs
-    given = b"" if what == "proof" else proof
-    assert not auth.verify(secret, role, peer, own, given)
+@pytest.mark.parametrize("wrong_part", ["secret", "role", "nonce", "proof", "short"])
+def test_challenge_response_with_a_wrong_secret_role_or_nonce_is_rejected(wrong_part: str) -> None:
+    ours, peer_nonce = auth.new_nonce(), auth.new_nonce()
+    proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=peer_nonce)
+    secret = b"t" * 32 if wrong_part == "secret" else SECRET
+    role = "server" if wrong_part == "role" else "client"
+    own_nonce = auth.new_nonce() if wrong_part == "nonce" else ours
+    peer = peer_nonce[:5] if wrong_part == "short" else peer_nonce
+    sent_proof = b"" if wrong_part == "proof" else proof
+    assert not auth.verify(secret, role, peer, own_nonce, sent_proof)
 
 
 def test_challenge_response_of_the_server_cannot_be_replayed_by_a_client() -> None:

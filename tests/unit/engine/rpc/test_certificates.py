@@ -35,21 +35,21 @@ def shake_hands(
     server: ssl.SSLContext, client: ssl.SSLContext, server_name: str = "flowyarn"
 ) -> None:
     """Perform a TLS handshake and an echo over a socket pair, raising any client-side error."""
-    ours, theirs = socket.socketpair()
+    ours, server_socket = socket.socketpair()
 
     def serve() -> None:
         try:
-            with server.wrap_socket(theirs, server_side=True) as one:
-                one.sendall(one.recv(2))
+            with server.wrap_socket(server_socket, server_side=True) as connection:
+                connection.sendall(connection.recv(2))
         except OSError:
-            theirs.close()
+            server_socket.close()
 
     thread = threading.Thread(target=serve)
     thread.start()
     try:
-        with client.wrap_socket(ours, server_hostname=server_name) as one:
-            one.sendall(b"hi")
-            if one.recv(2) != b"hi":
+        with client.wrap_socket(ours, server_hostname=server_name) as connection:
+            connection.sendall(b"hi")
+            if connection.recv(2) != b"hi":
                 raise ssl.SSLError("the server hung up")
     finally:
         ours.close()
@@ -57,27 +57,27 @@ def shake_hands(
 
 
 def test_handshake_succeeds_with_same_secret() -> None:
-    one, two = issue_certificates(SECRET), issue_certificates(SECRET)
-    assert one.key != two.key
-    shake_hands(one.server_context(), two.client_context())
-    shake_hands(two.server_context(), one.client_context())
+    first, second = issue_certificates(SECRET), issue_certificates(SECRET)
+    assert first.key != second.key
+    shake_hands(first.server_context(), second.client_context())
+    shake_hands(second.server_context(), first.client_context())
 
 
 def test_handshake_fails_with_different_secret() -> None:
-    own, stranger = issue_certificates(SECRET), issue_certificates(OTHER)
-    for server, client in ((own, stranger), (stranger, own)):
+    trusted, stranger = issue_certificates(SECRET), issue_certificates(OTHER)
+    for server, client in ((trusted, stranger), (stranger, trusted)):
         with pytest.raises(OSError):
             shake_hands(server.server_context(), client.client_context())
     with pytest.raises(OSError):  # no client certificate
-        shake_hands(own.server_context(), pinned_context(authority_certificate(SECRET)))
+        shake_hands(trusted.server_context(), pinned_context(authority_certificate(SECRET)))
 
 
 def test_same_secret_always_yields_the_same_ca_public_key() -> None:
     """The CA certificate lets clients verify a server, but not impersonate it."""
-    found = x509.load_pem_x509_certificate(authority_certificate(SECRET))
+    certificate = x509.load_pem_x509_certificate(authority_certificate(SECRET))
     assert SECRET not in authority_certificate(SECRET)
     assert (
-        found.public_key()
+        certificate.public_key()
         == x509.load_pem_x509_certificate(authority_certificate(SECRET)).public_key()
     )
 
@@ -100,16 +100,16 @@ def own_identity(directory: Path, password: str | None = None) -> dict[str, Path
         .add_extension(x509.SubjectAlternativeName([x509.DNSName("company.example")]), False)
         .sign(key, hashes.SHA256())
     )
-    how: serialization.KeySerializationEncryption = serialization.NoEncryption()
+    encryption: serialization.KeySerializationEncryption = serialization.NoEncryption()
     if password:
-        how = serialization.BestAvailableEncryption(password.encode())
+        encryption = serialization.BestAvailableEncryption(password.encode())
     pem = key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, how
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption
     ) + certificate.public_bytes(serialization.Encoding.PEM)
     files = {"pem": directory / "own.pem", "p12": directory / "own.p12"}
     files["pem"].write_bytes(pem)
     files["p12"].write_bytes(
-        pkcs12.serialize_key_and_certificates(b"x", key, certificate, None, how)
+        pkcs12.serialize_key_and_certificates(b"x", key, certificate, None, encryption)
     )
     return files
 
@@ -122,33 +122,33 @@ def test_peer_with_a_different_certificate_from_the_same_ca_is_rejected(
     (tmp_path / "ca.pem").write_bytes(authority)
     for name in ("flow.example", "colleague.example"):
         key = ec.generate_private_key(ec.SECP256R1())
-        own = signed(name, key, company, "Company CA")
+        certificate = signed(name, key, company, "Company CA")
         plain = key.private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
             serialization.NoEncryption(),
         )
-        (tmp_path / f"{name}.pem").write_bytes(plain + own + authority)
+        (tmp_path / f"{name}.pem").write_bytes(plain + certificate + authority)
 
     def internal(name: str) -> Certificates:
         values = {
             "security.ssl.internal.keystore": str(tmp_path / f"{name}.pem"),
             "security.ssl.internal.truststore": str(tmp_path / "ca.pem"),
         }
-        found = internal_certificates(Configuration(values), SECRET, "worker-1")
-        assert found is not None
-        return found
+        certificates = internal_certificates(Configuration(values), SECRET, "worker-1")
+        assert certificates is not None
+        return certificates
 
     def rest(name: str) -> RestEncryption:
         values = {"security.ssl.rest.keystore": str(tmp_path / f"{name}.pem")}
-        found = rest_encryption(Configuration(values), SECRET, "0.0.0.0")
-        assert found is not None
-        return found
+        encryption = rest_encryption(Configuration(values), SECRET, "0.0.0.0")
+        assert encryption is not None
+        return encryption
 
-    ours, theirs = internal("flow.example"), internal("colleague.example")
+    ours, colleagues = internal("flow.example"), internal("colleague.example")
     shake_hands(ours.server_context(), ours.client_context(), ours.server_name)
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(theirs.server_context(), ours.client_context(), ours.server_name)
+        shake_hands(colleagues.server_context(), ours.client_context(), ours.server_name)
     pinned = pinned_context(rest("flow.example").authority)
     shake_hands(rest("flow.example").context, pinned)
     with pytest.raises(ssl.SSLCertVerificationError):
@@ -187,11 +187,13 @@ def test_custom_keystore_is_used_for_internal_and_rest_tls(tmp_path: Path, kind:
         "security.ssl.internal.keystore-password": "word",
         "security.ssl.internal.truststore": str(files["pem"]),
     }
-    found = internal_certificates(Configuration(values), SECRET, "worker-1")
-    assert found is not None and found.server_name == "company.example"
-    shake_hands(found.server_context(), found.client_context(), found.server_name)
+    certificates = internal_certificates(Configuration(values), SECRET, "worker-1")
+    assert certificates is not None and certificates.server_name == "company.example"
+    shake_hands(
+        certificates.server_context(), certificates.client_context(), certificates.server_name
+    )
     with pytest.raises(OSError):
-        shake_hands(found.server_context(), issue_certificates(SECRET).client_context())
+        shake_hands(certificates.server_context(), issue_certificates(SECRET).client_context())
     values = {
         "security.ssl.rest.keystore": str(files[kind]),
         "security.ssl.rest.keystore-password": "word",
@@ -216,7 +218,7 @@ def test_rest_server_can_require_client_certificates(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("host", "said", "encrypted"),
+    ("host", "setting", "encrypted"),
     [
         ("127.0.0.1", None, False),
         ("localhost", None, False),
@@ -227,16 +229,16 @@ def test_rest_server_can_require_client_certificates(tmp_path: Path) -> None:
     ],
 )
 def test_tls_is_enabled_by_default_on_non_loopback_addresses(
-    host: str, said: str | None, encrypted: bool
+    host: str, setting: str | None, encrypted: bool
 ) -> None:
     keys = ("security.ssl.internal.enabled", "security.ssl.rest.enabled")
-    configuration = Configuration(dict.fromkeys(keys, said) if said else {})
+    configuration = Configuration(dict.fromkeys(keys, setting) if setting else {})
     assert isinstance(internal_certificates(configuration, SECRET, host), Certificates) == encrypted
     assert (rest_encryption(configuration, SECRET, host) is not None) == encrypted
 
 
 @pytest.mark.parametrize(
-    ("data", "says"),
+    ("data", "message"),
     [
         (None, "cannot be read"),
         (b"", "cannot be loaded"),
@@ -245,13 +247,13 @@ def test_tls_is_enabled_by_default_on_non_loopback_addresses(
     ],
 )
 def test_invalid_keystore_raises_descriptive_error(
-    tmp_path: Path, data: bytes | None, says: str
+    tmp_path: Path, data: bytes | None, message: str
 ) -> None:
     path = tmp_path / "store"
     if data is not None:
         path.write_bytes(data)
     values = {"security.ssl.rest.keystore": str(path)}
     with pytest.raises(
-        ConfigurationError, match=f"security.ssl.rest.keystore: {path} {says}|{says}"
+        ConfigurationError, match=f"security.ssl.rest.keystore: {path} {message}|{message}"
     ):
         rest_encryption(Configuration(values), SECRET, "0.0.0.0")

@@ -193,7 +193,7 @@ def test_listening_on_a_port_that_is_in_use_raises_an_error() -> None:
 
 
 def test_server_accepts_connections_on_unix_socket_and_tls_port(tmp_path: Path) -> None:
-    own, stranger = issue_certificates(SECRET), issue_certificates(b"t" * 32)
+    trusted, stranger = issue_certificates(SECRET), issue_certificates(b"t" * 32)
 
     async def run() -> None:
         job_manager = JobManager()
@@ -201,7 +201,7 @@ def test_server_accepts_connections_on_unix_socket_and_tls_port(tmp_path: Path) 
             secret=SECRET, epoch="e1", accept=job_manager.accept, blobs=lambda digest: None
         )
         server.listen_at(tmp_path / "rpc.sock")
-        address = f"127.0.0.1:{server.listen('127.0.0.1', 0, own)}"
+        address = f"127.0.0.1:{server.listen('127.0.0.1', 0, trusted)}"
         await server.start()
         try:
             for link in (

@@ -69,14 +69,14 @@ class Mean(AggregateFunction):
 
 
 def test_all_state_types_are_scoped_to_current_key() -> None:
-    one = backend()
-    value = one.get_state(ValueStateDescriptor("v", LONG))
-    items = one.get_state(ListStateDescriptor("l", LONG))
-    mapping = one.get_state(MapStateDescriptor("m", Types.STRING(), LONG))
-    total = one.get_state(ReducingStateDescriptor("r", lambda a, b: a + b, LONG))
-    mean = one.get_state(AggregatingStateDescriptor("a", Mean(), LONG))
+    state_backend = backend()
+    value = state_backend.get_state(ValueStateDescriptor("v", LONG))
+    items = state_backend.get_state(ListStateDescriptor("l", LONG))
+    mapping = state_backend.get_state(MapStateDescriptor("m", Types.STRING(), LONG))
+    total = state_backend.get_state(ReducingStateDescriptor("r", lambda a, b: a + b, LONG))
+    mean = state_backend.get_state(AggregatingStateDescriptor("a", Mean(), LONG))
     for key, numbers in (("x", [1, 2, 3]), ("y", [10])):
-        one.key = key
+        state_backend.key = key
         assert value.value() is None and items.get() == [] and mapping.is_empty()
         assert total.get() is None and mean.get() is None
         for number in numbers:
@@ -85,7 +85,7 @@ def test_all_state_types_are_scoped_to_current_key() -> None:
             mapping.put(str(number), number)
             total.add(number)
             mean.add(number)
-    one.key = "x"
+    state_backend.key = "x"
     assert value.value() == 3 and list(items) == [1, 2, 3] and total.get() == 6 and mean.get() == 2
     assert sorted(mapping.items()) == [("1", 1), ("2", 2), ("3", 3)] and "2" in mapping
     mapping.remove("2")
@@ -95,15 +95,15 @@ def test_all_state_types_are_scoped_to_current_key() -> None:
     total.clear()
     assert sorted(mapping.keys()) == ["1", "3"] and items.get() == [7, 8, 9]
     assert value.value() is None and total.get() is None
-    one.key = "y"
+    state_backend.key = "y"
     assert value.value() == 10 and mapping["10"] == 10
 
 
 def test_state_name_cannot_be_reused_for_another_state_type() -> None:
-    one = backend()
-    one.get_state(ValueStateDescriptor("v", LONG))
+    state_backend = backend()
+    state_backend.get_state(ValueStateDescriptor("v", LONG))
     with pytest.raises(StateError, match="'v'"):
-        one.get_state(ListStateDescriptor("v", LONG))
+        state_backend.get_state(ListStateDescriptor("v", LONG))
 
 
 operations = st.lists(
@@ -120,27 +120,27 @@ operations = st.lists(
 @settings(max_examples=150, deadline=None)
 @given(operations)
 def test_snapshot_is_isolated_from_later_writes(steps) -> None:
-    one = backend()
-    states = _states(one)
+    state_backend = backend()
+    states = _states(state_backend)
     model: dict = {}
     pieces = None
     with patch.object(table_module, "PIECE_ENTRIES", 1):
-        for what, key, number in steps:
-            one.key = key
+        for action, key, number in steps:
+            state_backend.key = key
             value, items = states
-            if what == "put":
+            if action == "put":
                 value.update(number)
                 model.setdefault(key, [None, []])[0] = number
-            elif what == "add":
+            elif action == "add":
                 items.add([number])
                 items.get()[-1].append(0)  # the list is a copy, but its elements are shared
                 model.setdefault(key, [None, []])[1].append([number, 0])
-            elif what == "delete":
+            elif action == "delete":
                 value.clear()
                 items.clear()
                 model.pop(key, None)
-            elif what == "cut":  # a new snapshot aborts the previous snapshot
-                pieces, written = one.snapshot(), []
+            elif action == "cut":  # a new snapshot aborts the previous snapshot
+                pieces, written = state_backend.snapshot(), []
                 then = {k: [v[0], [list(i) for i in v[1]]] for k, v in model.items()}
             elif pieces is not None:
                 piece = next(pieces, None)
@@ -149,20 +149,20 @@ def test_snapshot_is_isolated_from_later_writes(steps) -> None:
                     continue
                 pieces = None
                 assert _contents(restored(backend(), written)) == _model(then)
-    assert _contents(one) == _model(model)
+    assert _contents(state_backend) == _model(model)
 
 
-def restored(one: KeyedStateBackend, pieces: Iterable[Piece]) -> KeyedStateBackend:
+def restored(state_backend: KeyedStateBackend, pieces: Iterable[Piece]) -> KeyedStateBackend:
     for piece in pieces:
-        one.restore(piece)
-    return one
+        state_backend.restore(piece)
+    return state_backend
 
 
 def test_starting_a_new_snapshot_aborts_the_unfinished_previous_one() -> None:
-    one = backend(kind="hashmap")
-    one.key = "k"
-    _states(one)[0].update(1)
-    first, second = one.snapshot(), one.snapshot()
+    state_backend = backend(kind="hashmap")
+    state_backend.key = "k"
+    _states(state_backend)[0].update(1)
+    first, second = state_backend.snapshot(), state_backend.snapshot()
     with pytest.raises(AssertionError, match="was aborted"):
         list(first)
     assert len(list(second)) == 1
@@ -174,44 +174,51 @@ def test_starting_a_new_snapshot_aborts_the_unfinished_previous_one() -> None:
 def test_each_subtask_restores_only_its_key_groups(parallelism: int) -> None:
     cursor, pieces = Cursor(), []
     for subtask in range(4):
-        one = backend(key_groups=key_group_range(subtask, 128, 4))
-        plain, by_window = _states(one)[0], one.get_state(ListStateDescriptor("l", LONG), cursor)
+        state_backend = backend(key_groups=key_group_range(subtask, 128, 4))
+        plain, by_window = (
+            _states(state_backend)[0],
+            state_backend.get_state(ListStateDescriptor("l", LONG), cursor),
+        )
         for key in range(100):
             if subtask_for_key_group(key_group(key, 128), 128, 4) == subtask:
-                one.key, cursor.key = key, (key, 5)
+                state_backend.key, cursor.key = key, (key, 5)
                 plain.update(key)
                 by_window.add(key)
-                one.timer_queue("timers").add(key, key)
-        pieces += one.snapshot()
-    found = []
+                state_backend.timer_queue("timers").add(key, key)
+        pieces += state_backend.snapshot()
+    restored_keys = []
     for subtask in range(parallelism):
-        again = backend(key_groups=key_group_range(subtask, 128, parallelism))
-        restored(again, pieces)
-        keys = again.table("v", "value", False).keys()
+        restored_backend = backend(key_groups=key_group_range(subtask, 128, parallelism))
+        restored(restored_backend, pieces)
+        keys = restored_backend.table("v", "value", False).keys()
         assert {subtask_for_key_group(key_group(k, 128), 128, parallelism) for k in keys} == {
             subtask
         }
-        assert set(map(itemgetter(0), again.table("window/l", "list", True).keys())) == set(keys)
-        assert [key for _, key, _ in again.timer_queue("timers").due(100)] == sorted(keys)
-        found += keys
-    assert sorted(found) == list(range(100))
+        assert set(
+            map(itemgetter(0), restored_backend.table("window/l", "list", True).keys())
+        ) == set(keys)
+        assert [key for _, key, _ in restored_backend.timer_queue("timers").due(100)] == sorted(
+            keys
+        )
+        restored_keys += keys
+    assert sorted(restored_keys) == list(range(100))
 
 
-def _states(one: KeyedStateBackend):
+def _states(state_backend: KeyedStateBackend):
     return (
-        one.get_state(ValueStateDescriptor("v", LONG)),
-        one.get_state(ListStateDescriptor("l", LONG)),
+        state_backend.get_state(ValueStateDescriptor("v", LONG)),
+        state_backend.get_state(ListStateDescriptor("l", LONG)),
     )
 
 
-def _contents(one: KeyedStateBackend) -> dict:
-    value, items = _states(one)
-    found = {}
+def _contents(state_backend: KeyedStateBackend) -> dict:
+    value, items = _states(state_backend)
+    contents = {}
     for key in "abc":
-        one.key = key
+        state_backend.key = key
         if value.value() is not None or items.get():
-            found[key] = (value.value(), items.get())
-    return found
+            contents[key] = (value.value(), items.get())
+    return contents
 
 
 def _model(model: dict) -> dict:
@@ -227,7 +234,7 @@ def ttl(update=StateTtlConfig.UpdateType.OnCreateAndWrite, visibility=None) -> S
 
 def test_values_expire_after_ttl() -> None:
     clock = ManualClock(1000)
-    one = backend(clock)
+    state_backend = backend(clock)
     descriptors = (
         ValueStateDescriptor("v", LONG),
         ListStateDescriptor("l", LONG),
@@ -235,8 +242,8 @@ def test_values_expire_after_ttl() -> None:
     )
     for descriptor in descriptors:
         descriptor.enable_time_to_live(ttl())
-    value, items, mapping = map(one.get_state, descriptors)
-    one.key = "k"
+    value, items, mapping = map(state_backend.get_state, descriptors)
+    state_backend.key = "k"
     value.update(1)
     items.add(1)
     mapping.put(1, 1)
@@ -245,26 +252,26 @@ def test_values_expire_after_ttl() -> None:
     mapping.put(2, 2)
     assert value.value() == 1 and items.get() == [1, 2] and len(mapping.items()) == 2
     clock.advance(5)
-    written = list(one.snapshot())
+    written = list(state_backend.snapshot())
     assert value.value() is None and items.get() == [2] and mapping.keys() == [2]
-    again = backend(clock)
-    restored(again, written)
-    again.key = "k"
-    assert again.get_state(descriptors[1]).get() == [2]
-    assert again.get_state(descriptors[0]).value() is None
+    restored_backend = backend(clock)
+    restored(restored_backend, written)
+    restored_backend.key = "k"
+    assert restored_backend.get_state(descriptors[1]).get() == [2]
+    assert restored_backend.get_state(descriptors[0]).value() is None
 
 
 def test_ttl_supports_refresh_on_read_and_returning_expired_values() -> None:
     clock = ManualClock()
-    one = backend(clock)
+    state_backend = backend(clock)
     refreshed = ValueStateDescriptor("r", LONG)
     refreshed.enable_time_to_live(ttl(StateTtlConfig.UpdateType.OnReadAndWrite))
-    shown = ValueStateDescriptor("s", LONG)
-    shown.enable_time_to_live(
+    visible = ValueStateDescriptor("s", LONG)
+    visible.enable_time_to_live(
         ttl(visibility=StateTtlConfig.StateVisibility.ReturnExpiredIfNotCleanedUp)
     )
-    reads, shows = one.get_state(refreshed), one.get_state(shown)
-    one.key = "k"
+    reads, shows = state_backend.get_state(refreshed), state_backend.get_state(visible)
+    state_backend.key = "k"
     reads.update(1)
     shows.update(2)
     for _ in range(3):
@@ -275,7 +282,7 @@ def test_ttl_supports_refresh_on_read_and_returning_expired_values() -> None:
 
 def test_namespace_merge_skips_expired_values() -> None:
     clock, cursor = ManualClock(), Cursor()
-    one = backend(clock)
+    state_backend = backend(clock)
     descriptors = (
         ListStateDescriptor("l", LONG),
         ReducingStateDescriptor("r", lambda a, b: a + b, LONG),
@@ -283,7 +290,7 @@ def test_namespace_merge_skips_expired_values() -> None:
     )
     for descriptor in descriptors:
         descriptor.enable_time_to_live(ttl())
-    states = [one.get_state(descriptor, cursor) for descriptor in descriptors]
+    states = [state_backend.get_state(descriptor, cursor) for descriptor in descriptors]
     for window, wait_ms in ((1, 6), (2, 5), (3, 0)):
         cursor.key = "k", window
         for state in states:
@@ -300,15 +307,15 @@ def test_namespace_merge_skips_expired_values() -> None:
 
 def test_ttl_can_be_enabled_on_restored_state() -> None:
     clock = ManualClock()
-    one = backend(clock)
-    one.key = "k"
-    one.get_state(ValueStateDescriptor("v", LONG)).update(5)
-    again = backend(clock)
-    restored(again, one.snapshot())
+    state_backend = backend(clock)
+    state_backend.key = "k"
+    state_backend.get_state(ValueStateDescriptor("v", LONG)).update(5)
+    restored_backend = backend(clock)
+    restored(restored_backend, state_backend.snapshot())
     descriptor = ValueStateDescriptor("v", LONG)
     descriptor.enable_time_to_live(ttl())
-    state = again.get_state(descriptor)
-    again.key = "k"
+    state = restored_backend.get_state(descriptor)
+    restored_backend.key = "k"
     assert state.value() == 5
     clock.advance(11)
     assert state.value() is None
@@ -316,7 +323,7 @@ def test_ttl_can_be_enabled_on_restored_state() -> None:
 
 def test_expired_state_is_cleaned_up_without_reads() -> None:
     clock = ManualClock(1_000)
-    one = backend(clock, "hashmap")
+    state_backend = backend(clock, "hashmap")
     descriptors = (
         ValueStateDescriptor("v", LONG),
         ListStateDescriptor("l", LONG),
@@ -324,62 +331,62 @@ def test_expired_state_is_cleaned_up_without_reads() -> None:
     )
     for descriptor in descriptors:
         descriptor.enable_time_to_live(ttl())
-    value, items, mapping = map(one.get_state, descriptors)
+    value, items, mapping = map(state_backend.get_state, descriptors)
     for number in range(500):
         clock.advance(1)
-        one.key = number
+        state_backend.key = number
         value.update(number)
-        one.key = number % 7  # these keys stay active, so only their old elements expire
+        state_backend.key = number % 7  # these keys stay active, so only their old elements expire
         items.add(number)
         mapping.put(number, number)
-    tables = [one._tables[name] for name in "vlm"]
+    tables = [state_backend._tables[name] for name in "vlm"]
     assert len(tables[0].entries) < 30
     for table in tables[1:]:
         assert len(table.entries) == 7 and max(map(len, table.entries.values())) < 5
-    one.key = 499
+    state_backend.key = 499
     assert value.value() == 499
 
 
 def test_expired_restored_state_is_cleaned_up() -> None:
     clock = ManualClock()
-    one = backend(clock, "hashmap")
+    state_backend = backend(clock, "hashmap")
     descriptor = ValueStateDescriptor("v", LONG)
     descriptor.enable_time_to_live(ttl())
     for key in range(100):
-        one.key = key
-        one.get_state(descriptor).update(key)
-    again = backend(clock, "hashmap")
-    restored(again, one.snapshot())
-    state = again.get_state(descriptor)
+        state_backend.key = key
+        state_backend.get_state(descriptor).update(key)
+    restored_backend = backend(clock, "hashmap")
+    restored(restored_backend, state_backend.snapshot())
+    state = restored_backend.get_state(descriptor)
     clock.advance(30)
-    again.key = "new"
+    restored_backend.key = "new"
     for number in range(50):
         state.update(number)
-    assert list(again._tables["v"].entries) == ["new"]
+    assert list(restored_backend._tables["v"].entries) == ["new"]
 
 
 def test_background_cleanup_can_be_disabled() -> None:
     clock = ManualClock()
-    one = backend(clock, "hashmap")
+    state_backend = backend(clock, "hashmap")
     descriptor = ValueStateDescriptor("v", LONG)
     builder = StateTtlConfig.new_builder(Time.milliseconds(10)).disable_cleanup_in_background()
     descriptor.enable_time_to_live(builder.build())
-    state = one.get_state(descriptor)
+    state = state_backend.get_state(descriptor)
     for number in range(100):
         clock.advance(1)
-        one.key = number
+        state_backend.key = number
         state.update(number)
-    assert len(one._tables["v"].entries) == 100
+    assert len(state_backend._tables["v"].entries) == 100
 
 
 @pytest.mark.slow
 def test_list_state_rejects_none_with_and_without_ttl() -> None:
-    one = backend()
-    one.key = "k"
+    state_backend = backend()
+    state_backend.key = "k"
     expiring = ListStateDescriptor("e", LONG)
     expiring.enable_time_to_live(ttl())
     for descriptor in (expiring, ListStateDescriptor("l", LONG)):
-        state = one.get_state(descriptor)
+        state = state_backend.get_state(descriptor)
         for write in (state.add, lambda value, state=state: state.add_all([1, value])):
             with pytest.raises(StateError, match="cannot add None"):
                 write(None)
@@ -421,17 +428,17 @@ SUM = lambda a, b: a + b  # noqa: E731
 def test_restored_keyed_state_rejects_incompatible_type(
     before: StateDescriptor, now: StateDescriptor, message: str, as_files: bool
 ) -> None:
-    one = backend()
-    one.key = 1
-    state: Any = one.get_state(before)
+    state_backend = backend()
+    state_backend.key = 1
+    state: Any = state_backend.get_state(before)
     if isinstance(before, MapStateDescriptor):
         state.put(5, 5)
     else:
         (state.update if isinstance(before, ValueStateDescriptor) else state.add)(5)
-    again = restored(backend(), one.snapshot(as_files))
+    restored_backend = restored(backend(), state_backend.snapshot(as_files))
     if message:
         with pytest.raises(StateError, match=f"'s' was saved as .*{message}"):
-            again.get_state(now)
-        again.get_state(before)
+            restored_backend.get_state(now)
+        restored_backend.get_state(before)
     else:
-        again.get_state(now)
+        restored_backend.get_state(now)

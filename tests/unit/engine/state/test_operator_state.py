@@ -15,16 +15,16 @@ ALL_OFFSETS = ListStateDescriptor("all-offsets", Types.LONG())
 
 
 def test_restoring_several_subtasks_merges_list_state_and_keeps_one_broadcast_state() -> None:
-    one, two = OperatorStateBackend(), OperatorStateBackend()
-    for backend in (one, two):
+    first, second = OperatorStateBackend(), OperatorStateBackend()
+    for backend in (first, second):
         state = backend.get_broadcast_state(RULES)
         state.put("a", 1)
         state.put_all({"b": 2, "c": 3})
         state.remove("c")
         backend.get_list_state(OFFSETS).add(5)
         backend.get_union_list_state(ALL_OFFSETS).add_all([6])
-    cuts = [one.snapshot(), two.snapshot(with_broadcast=False)]
-    one.get_broadcast_state(RULES).clear()
+    cuts = [first.snapshot(), second.snapshot(with_broadcast=False)]
+    first.get_broadcast_state(RULES).clear()
     restored = OperatorStateBackend()
     for piece in chain(*cuts):
         restored.restore(piece)
@@ -35,19 +35,19 @@ def test_restoring_several_subtasks_merges_list_state_and_keeps_one_broadcast_st
 
 
 def test_operator_state_rejects_incompatible_descriptor() -> None:
-    one, restored = OperatorStateBackend(), OperatorStateBackend()
-    one.get_broadcast_state(RULES).put("a", 1)
-    one.get_list_state(OFFSETS).add(5)
-    for piece in one.snapshot():
+    original, restored = OperatorStateBackend(), OperatorStateBackend()
+    original.get_broadcast_state(RULES).put("a", 1)
+    original.get_list_state(OFFSETS).add(5)
+    for piece in original.snapshot():
         restored.restore(piece)
-    for again in (restored, one):
+    for backend in (restored, original):
         with pytest.raises(StateError, match=r"'rules' was saved as Map<String, Long>, and is de"):
-            again.get_broadcast_state(MapStateDescriptor("rules", Types.STRING(), Types.STRING()))
+            backend.get_broadcast_state(MapStateDescriptor("rules", Types.STRING(), Types.STRING()))
         with pytest.raises(StateError, match=r"as List<Long>, and is declared as List<String>"):
-            again.get_list_state(ListStateDescriptor("offsets", Types.STRING()))
+            backend.get_list_state(ListStateDescriptor("offsets", Types.STRING()))
         with pytest.raises(StateError, match="as both list state and union list state"):
-            again.get_union_list_state(OFFSETS)
-        assert list(again.get_list_state(OFFSETS)) == [5]
+            backend.get_union_list_state(OFFSETS)
+        assert list(backend.get_list_state(OFFSETS)) == [5]
 
 
 def test_broadcast_state_view_is_read_only() -> None:

@@ -61,7 +61,7 @@ def test_restored_objects_use_methods_of_restoring_program() -> None:
     assert b"old" not in data and len(data) < 200
     new = cloudpickle_io.loads(program("new")[0])
     [values] = pickling.loads_all(data)
-    assert [one.text() for one in values] == ["new 1", "new 2"]
+    assert [value.text() for value in values] == ["new 1", "new 2"]
     assert type(values[0]) is type(new(3)), "isinstance checks must work on restored objects"
 
 
@@ -94,9 +94,9 @@ def test_class_index_maps_a_class_name_to_the_pickle_that_defines_the_class() ->
 
 
 def test_classes_with_same_name_remain_distinct() -> None:
-    made = [cloudpickle_io.loads(program(text)[0]) for text in ("one", "two")]
-    [values] = pickling.loads_all(pickling.dumps([make(0) for make in made], "state"))
-    assert [one.text() for one in values] == ["one 0", "two 0"]
+    factories = [cloudpickle_io.loads(program(text)[0]) for text in ("one", "two")]
+    [values] = pickling.loads_all(pickling.dumps([make(0) for make in factories], "state"))
+    assert [value.text() for value in values] == ["one 0", "two 0"]
 
 
 @pytest.mark.parametrize("name", LASTING)

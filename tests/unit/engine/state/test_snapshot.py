@@ -29,8 +29,8 @@ def written() -> io.BytesIO:
 def test_snapshot_data_can_be_read_back_by_operator_and_state_name() -> None:
     file = written()
     index = read_index(file)
-    found = [(one.operator_id[0], one.state.name, one.entries) for one in index]
-    assert found == [("a", "counts", 3), ("a", "own", 2), ("c", "counts", 2)]
+    entries = [(section.operator_id[0], section.state.name, section.entries) for section in index]
+    assert entries == [("a", "counts", 3), ("a", "own", 2), ("c", "counts", 2)]
     assert list(read_pieces(file, index[0])) == [
         Piece(COUNTS, 2, b"one"),
         Piece(COUNTS, 1, b"more"),

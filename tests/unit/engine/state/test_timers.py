@@ -59,13 +59,16 @@ def test_original_and_restored_queues_fire_each_timer_once_in_timestamp_order(
     for _, data in queue.snapshot():
         for timer in chain.from_iterable(loads_all(data)):
             restored.add(*timer)
-    for one in (queue, restored):
-        fired = [(time, key) for time, key, _ in one.due(15)]
+    for timer_queue in (queue, restored):
+        fired = [(time, key) for time, key, _ in timer_queue.due(15)]
         assert [t for t, _ in fired] == sorted(t for t, _ in alive if t <= 15)
         assert len(fired) == len(set(fired))
-        assert set(fired) == {one for one in alive if one[0] <= 15}
-        later = [(time, key) for time, key, _ in one.due(30)]
-        assert set(later) == {one for one in alive if one[0] > 15} and one.next_ms() is None
+        assert set(fired) == {timer for timer in alive if timer[0] <= 15}
+        remaining = [(time, key) for time, key, _ in timer_queue.due(30)]
+        assert (
+            set(remaining) == {timer for timer in alive if timer[0] > 15}
+            and timer_queue.next_ms() is None
+        )
 
 
 def test_timers_added_or_deleted_while_others_are_firing_take_effect_immediately() -> None:
@@ -107,12 +110,12 @@ def test_timers_with_equal_timestamps_fire_in_registration_order(
             else:
                 queue.delete(*timer)
                 model.pop(timer, None)
-        due = sorted((one for one in model if one[0] <= now), key=lambda one: one[0])
+        due = sorted((timer for timer in model if timer[0] <= now), key=lambda timer: timer[0])
         next_ms = queue.next_ms()
         assert not model or (next_ms is not None and next_ms <= min(model)[0])
         # the caller may stop early
-        taken = list(itertools.islice(queue.due(now), rng.randrange(8)))
-        assert taken + list(queue.due(now)) == due
+        fired_first = list(itertools.islice(queue.due(now), rng.randrange(8)))
+        assert fired_first + list(queue.due(now)) == due
         for timer in due:
             del model[timer]
 

@@ -50,7 +50,7 @@ class Gate:
         """Ignore the measurement, because this gate does not limit its queue."""
 
     def queued_records(self) -> int:
-        return sum(len(one) for _, one in self.elements if isinstance(one, RecordBatch))
+        return sum(len(batch) for _, batch in self.elements if isinstance(batch, RecordBatch))
 
     def block(self, channel: int) -> None:
         self.blocked.add(channel)
@@ -120,10 +120,10 @@ def make_task(
     specs = [spec] if isinstance(spec, OperatorSpec) else spec
     vertex = JobVertex(id="vertex", name="Map")
     blobs, kind = {}, Types.LONG() if len(specs) > 1 else None
-    for index, one in enumerate(specs):
+    for index, operator_spec in enumerate(specs):
         keyed = () if index else tuple(keys)
-        facts = facts_of(one, keyed, options or {})
-        blob = OperatorBlob(spec=one, keys=keyed, output_type=kind, facts=facts)
+        facts = facts_of(operator_spec, keyed, options or {})
+        blob = OperatorBlob(spec=operator_spec, keys=keyed, output_type=kind, facts=facts)
         blobs[str(index)] = cloudpickle_io.dumps(blob, "the spec")
         name = str(index) if index else "vertex"
         vertex.operators.add(id=name, name="Map", blob=str(index), parent=index - 1)
@@ -155,4 +155,4 @@ def rows(*records: Any) -> RecordBatch:
 
 def flat(out: list[Any]) -> list[Any]:
     """Flatten batches into records, leaving control elements unchanged."""
-    return [one for piece in out for one in (piece if isinstance(piece, list) else [piece])]
+    return [element for piece in out for element in (piece if isinstance(piece, list) else [piece])]

@@ -117,14 +117,14 @@ class SlotsDriver:
                 return f"{offer.allocation_id} is ready on {offer.address.host}"
             case "slot_lost":
                 lost = message.slot_lost
-                how = "freed" if lost.expected else "lost"
-                return f"{lost.allocation_id} is {how}: {lost.reason.message}"
+                outcome = "freed" if lost.expected else "lost"
+                return f"{lost.allocation_id} is {outcome}: {lost.reason.message}"
             case "task_state":
                 state = message.task_state.state
                 return f"{state.attempt.id} is {pb.ExecutionState.Name(state.state)}"
             case "for_job":
-                said = message.for_job.message.WhichOneof("message")
-                return f"{message.for_job.job_id}: {said}"
+                kind = message.for_job.message.WhichOneof("message")
+                return f"{message.for_job.job_id}: {kind}"
         return message.WhichOneof("message") or ""
 
 
@@ -135,5 +135,5 @@ def test_hanging_task_is_reported_as_cancelled_if_its_process_cannot_be_killed()
         driver.table.handle(driver.event(*line.split(" ", 2)))
     driver.now_ms = 500
     commands = driver.table.handle(slots.TimerFired(("slot", "a"), driver.now_ms))
-    (told,) = [one.message for one in commands if isinstance(one, slots.Send)]
-    assert told.task_state.state.state == pb.CANCELED
+    (message,) = [command.message for command in commands if isinstance(command, slots.Send)]
+    assert message.task_state.state.state == pb.CANCELED

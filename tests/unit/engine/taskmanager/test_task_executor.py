@@ -28,12 +28,12 @@ class FakeSlot:
         self.start = start
         self.on_message = on_message
         self.on_end = on_end
-        self.got: list[pb.ToSlot] = []
+        self.inbox: list[pb.ToSlot] = []
         self.killed = False
         self.obeys = True
 
     def send(self, message: pb.ToSlot) -> None:
-        self.got.append(message)
+        self.inbox.append(message)
         if message.HasField("shutdown") and self.obeys:
             asyncio.get_running_loop().call_soon(self.on_end, "exit code 0")
 
@@ -43,7 +43,7 @@ class FakeSlot:
             asyncio.get_running_loop().call_soon(self.on_end, "killed by SIGKILL")
 
     def kinds(self) -> list[str | None]:
-        return [message.WhichOneof("message") for message in self.got]
+        return [message.WhichOneof("message") for message in self.inbox]
 
 
 class FakeLauncher:
@@ -72,7 +72,7 @@ class Leader:
     """The JobManager side of the link."""
 
     def __init__(self) -> None:
-        self.said: list[pb.ToJobManager] = []
+        self.received: list[pb.ToJobManager] = []
         self.arrived = asyncio.Event()
         self.link: TaskManagerLink | None = None
         self.launcher = FakeLauncher()
@@ -80,16 +80,16 @@ class Leader:
     async def accept(self, link: TaskManagerLink) -> None:
         self.link = link
         async for message in link:
-            self.said.append(message)
+            self.received.append(message)
             self.arrived.set()
 
     async def expect(self, kind: str) -> pb.ToJobManager:
         """Wait for the first message of the given kind, then remove and return it."""
         async with asyncio.timeout(5):
             while True:
-                for message in self.said:
+                for message in self.received:
                     if message.WhichOneof("message") == kind:
-                        self.said.remove(message)
+                        self.received.remove(message)
                         return message
                 self.arrived.clear()
                 await self.arrived.wait()
@@ -241,7 +241,7 @@ def test_heartbeat_includes_task_metrics() -> None:
         slot = await leader.slot()
         metrics = pb.TaskMetrics(attempt_id="x", values={"Map.lines": 3})
         slot.on_message(pb.FromSlot(metrics=pb.SlotMetrics(tasks=[metrics])))
-        leader.said.clear()
+        leader.received.clear()
         leader.send(pb.ToTaskManager(heartbeat=pb.HeartbeatRequest(sequence=9)))
         beat = (await leader.expect("heartbeat")).heartbeat
         assert beat.resident_bytes > 0

@@ -28,14 +28,14 @@ def run(pattern: Pattern, events, times=None):
         state = result.state
         matches += result.matches
         late += [part for part, _ in result.timed_out]
-    return [text(one) for one in matches], [text(one) for one in late]
+    return [text(match) for match in matches], [text(match) for match in late]
 
 
 def text(match) -> str:
     return " ".join(event for events in match.values() for event in events)
 
 
-def found(pattern: Pattern, events: str) -> list[str]:
+def find_matches(pattern: Pattern, events: str) -> list[str]:
     return run(pattern, events.split())[0]
 
 
@@ -47,14 +47,17 @@ class TestContiguity:
     A = "b0 a x y b1 x b2"
 
     def test_next_pattern_requires_strict_contiguity(self):
-        assert found(begin("a").next("b").where(like("b")), self.A) == []
-        assert found(begin("a").next("b").where(like("b")), "a b1 b2") == ["a b1"]
+        assert find_matches(begin("a").next("b").where(like("b")), self.A) == []
+        assert find_matches(begin("a").next("b").where(like("b")), "a b1 b2") == ["a b1"]
 
     def test_followed_by_pattern_skips_non_matching_events(self):
-        assert found(begin("a").followed_by("b").where(like("b")), self.A) == ["a b1"]
+        assert find_matches(begin("a").followed_by("b").where(like("b")), self.A) == ["a b1"]
 
     def test_followed_by_any_pattern_can_also_skip_matching_events(self):
-        assert found(begin("a").followed_by_any("b").where(like("b")), self.A) == ["a b1", "a b2"]
+        assert find_matches(begin("a").followed_by_any("b").where(like("b")), self.A) == [
+            "a b1",
+            "a b2",
+        ]
 
 
 class TestTimeBetween:
@@ -87,7 +90,7 @@ class TestLoops:
 
     def ends(self, inner, events=EVENTS):
         pattern = inner(begin("a").followed_by_any("b").where(like("b")).one_or_more())
-        return set(found(pattern.followed_by("c").where(like("c")), events))
+        return set(find_matches(pattern.followed_by("c").where(like("c")), events))
 
     def test_loop_has_relaxed_contiguity_by_default(self):
         runs = [self.LOOPED[start:end] for start, end in itertools.combinations(range(5), 2)]
@@ -110,75 +113,75 @@ class TestLoops:
     def test_consecutive_loop_ends_at_the_first_non_matching_event(self, inner, expected):
         loop = inner(begin("s").followed_by("r").where(like("r")).one_or_more())
         pattern = loop.followed_by("e").where(like("e"))
-        matches = set(found(pattern, "s x y r1 r2 x r3 r4 y e"))
-        assert matches == {f"s {one} e" for one in expected.split("|")}
+        matches = set(find_matches(pattern, "s x y r1 r2 x r3 r4 y e"))
+        assert matches == {f"s {middle} e" for middle in expected.split("|")}
 
     def test_until_condition_stops_the_loop(self):
         pattern = begin("a").one_or_more().until(like("b"))
-        matches = set(found(pattern, "a1 b a2 x y a3 b a4"))
+        matches = set(find_matches(pattern, "a1 b a2 x y a3 b a4"))
         assert matches == {"a1", "a2", "a2 a3", "a3", "a4"}
 
     def test_times_quantifier_matches_the_specified_number_of_repetitions(self):
         twice = begin("a").times(2)
-        assert found(twice, "a1 a2 a3") == ["a1 a2", "a2 a3"]
-        some = begin("a").times(2, 3)
-        assert found(some, "a1 x a2 a3") == ["a1 a2", "a1 a2 a3", "a2 a3"]
+        assert find_matches(twice, "a1 a2 a3") == ["a1 a2", "a2 a3"]
+        repeated = begin("a").times(2, 3)
+        assert find_matches(repeated, "a1 x a2 a3") == ["a1 a2", "a1 a2 a3", "a2 a3"]
         many = begin("a").times_or_more(2)
-        assert found(many, "a1 a2 a3") == ["a1 a2", "a1 a2 a3", "a2 a3"]
+        assert find_matches(many, "a1 a2 a3") == ["a1 a2", "a1 a2 a3", "a2 a3"]
         none = begin("s").next("a").where(like("a")).times(0, 2).next("b").where(like("b"))
-        assert found(none, "s b") == ["s b"]
-        assert found(none, "s a b") == ["s a b"]
+        assert find_matches(none, "s b") == ["s b"]
+        assert find_matches(none, "s a b") == ["s a b"]
 
     def test_sequence_matches_with_or_without_its_optional_pattern(self):
         pattern = begin("a").next("b").where(like("b")).optional().next("c").where(like("c"))
-        assert found(pattern, "a b c a c") == ["a b c", "a c"]
+        assert find_matches(pattern, "a b c a c") == ["a b c", "a c"]
 
     def test_greedy_loop_consumes_events_that_also_match_the_following_pattern(self):
         loop = begin("a").one_or_more()
         end = loop.greedy().followed_by("end").where(like("a", "b"))
-        assert found(end, "a1 a2 b") == ["a1 a2 b", "a2 b"]
+        assert find_matches(end, "a1 a2 b") == ["a1 a2 b", "a2 b"]
 
     def test_greedy_quantifier_has_no_effect_on_the_last_pattern_of_a_sequence(self):
         loop = begin("c").followed_by("a").where(like("a")).one_or_more().optional()
         loop = loop.consecutive().greedy()
-        assert found(loop, "c a1 a2") == ["c", "c a1", "c a1 a2"]
+        assert find_matches(loop, "c a1 a2") == ["c", "c a1", "c a1 a2"]
 
     def test_until_condition_stops_a_greedy_loop(self):
         loop = begin("c").followed_by("a").where(like("a")).one_or_more().optional().greedy()
         loop = loop.until(lambda event: event == "a9")
         end = loop.followed_by("d").where(like("d"))
-        assert found(end, "c a1 a2 a9 d") == ["c a1 a2 d"]
-        assert found(end, "c a1 a2 a9 a3 d") == ["c a1 a2 d"]
-        assert found(end, "c x d") == ["c d"]
+        assert find_matches(end, "c a1 a2 a9 d") == ["c a1 a2 d"]
+        assert find_matches(end, "c a1 a2 a9 a3 d") == ["c a1 a2 d"]
+        assert find_matches(end, "c x d") == ["c d"]
 
 
 class TestNot:
     def test_not_next_pattern_forbids_only_the_immediately_following_event(self):
         pattern = begin("a").not_next("n").where(like("n")).followed_by("b").where(like("b"))
-        assert found(pattern, "a n b") == []
-        assert found(pattern, "a b n") == ["a b"]
-        assert found(pattern, "a x n b") == ["a b"]
+        assert find_matches(pattern, "a n b") == []
+        assert find_matches(pattern, "a b n") == ["a b"]
+        assert find_matches(pattern, "a x n b") == ["a b"]
 
     def test_event_matching_a_not_next_pattern_discards_the_preceding_loop_match(self):
         loop = begin("a").followed_by_any("b").where(like("b")).one_or_more()
         pattern = loop.not_next("n").where(like("n")).followed_by("c").where(like("c"))
-        assert found(pattern, "a b1 n b2 c") == ["a b2 c"]
+        assert find_matches(pattern, "a b1 n b2 c") == ["a b2 c"]
 
     def test_not_followed_by_pattern_ignores_the_event_that_completes_the_match(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).followed_by("end")
-        assert found(pattern, "a n") == ["a n"]
+        assert find_matches(pattern, "a n") == ["a n"]
         longer = pattern.next("last")
-        assert found(longer, "a n x") == []
+        assert find_matches(longer, "a n x") == []
 
     def test_trailing_not_next_pattern_matches_only_after_one_more_event_arrives(self):
         pattern = begin("a").not_next("n").where(like("n"))
-        assert found(pattern, "a1 n a2 x") == ["a2"]
-        assert found(pattern, "a1") == []
+        assert find_matches(pattern, "a1 n a2 x") == ["a2"]
+        assert find_matches(pattern, "a1") == []
 
     def test_not_followed_by_pattern_discards_a_match_with_a_forbidden_event_in_between(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).followed_by("b").where(like("b"))
-        assert found(pattern, "a x n b") == []
-        assert found(pattern, "a x b n") == ["a b"]
+        assert find_matches(pattern, "a x n b") == []
+        assert find_matches(pattern, "a x b n") == ["a b"]
 
     def test_trailing_not_followed_by_pattern_matches_only_after_the_timeout(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).within(10)
@@ -212,8 +215,8 @@ class TestWithin:
 
     def test_timed_out_match_is_timestamped_with_its_deadline_not_the_detection_time(self):
         nfa = NFA(self.PATTERN)
-        begun = nfa.process(State(), "a", 3).state
-        assert nfa.process(begun, "x", 20).timed_out == [({"a": ["a"]}, 13)]
+        state = nfa.process(State(), "a", 3).state
+        assert nfa.process(state, "x", 20).timed_out == [({"a": ["a"]}, 13)]
 
 
 class TestAsInFlink:
@@ -221,7 +224,7 @@ class TestAsInFlink:
 
     def test_matches_completed_by_the_same_event_are_emitted_in_the_same_order_as_in_flink(self):
         loop = begin("a").one_or_more().allow_combinations()
-        assert found(loop, "a1 a2 a3 a4")[-8:] == [
+        assert find_matches(loop, "a1 a2 a3 a4")[-8:] == [
             "a1 a2 a3 a4",
             "a1 a2 a4",
             "a1 a4",
@@ -244,7 +247,7 @@ class TestAsInFlink:
 
     def test_trailing_not_followed_by_pattern_does_not_wait_for_an_earlier_within_clause(self):
         pattern = begin("a").within(5).not_followed_by("n").where(like("n"))
-        assert found(pattern, "a n") == ["a"]
+        assert find_matches(pattern, "a n") == ["a"]
 
 
 class TestGroups:
@@ -252,27 +255,30 @@ class TestGroups:
 
     def test_group_pattern_follows_the_contiguity_with_which_it_was_appended(self):
         pattern = begin("c").followed_by(self.A_B).next("d").where(like("d"))
-        assert found(pattern, "c x a x b d") == ["c a b d"]
-        assert found(pattern, "c a b x d") == []
-        assert found(begin("c").next(self.A_B), "c x a b") == []
-        assert found(begin("c").followed_by_any(self.A_B), "c a1 a2 b") == ["c a1 b", "c a2 b"]
+        assert find_matches(pattern, "c x a x b d") == ["c a b d"]
+        assert find_matches(pattern, "c a b x d") == []
+        assert find_matches(begin("c").next(self.A_B), "c x a b") == []
+        assert find_matches(begin("c").followed_by_any(self.A_B), "c a1 a2 b") == [
+            "c a1 b",
+            "c a2 b",
+        ]
 
     def test_times_quantifier_repeats_a_whole_group_pattern(self):
         twice = Pattern.begin(self.A_B).times(2)
-        assert found(twice, "a1 b1 x a2 b2") == ["a1 a2 b1 b2"]
-        assert found(twice.consecutive().next("c").where(like("c")), "a b x a b c") == []
+        assert find_matches(twice, "a1 b1 x a2 b2") == ["a1 a2 b1 b2"]
+        assert find_matches(twice.consecutive().next("c").where(like("c")), "a b x a b c") == []
 
     def test_optional_looping_group_repeats_zero_or_more_times_up_to_its_until_condition(self):
         loop = begin("c").followed_by(self.A_B).one_or_more().until(like("u")).optional()
         pattern = loop.followed_by("d").where(like("d"))
-        assert found(pattern, "c d") == ["c d"]
-        assert found(pattern, "c a1 b1 a2 b2 d") == ["c a1 a2 b1 b2 d", "c d", "c a1 b1 d"]
-        assert found(pattern, "c a1 b1 u a2 b2 d") == ["c a1 b1 d", "c d"]
+        assert find_matches(pattern, "c d") == ["c d"]
+        assert find_matches(pattern, "c a1 b1 a2 b2 d") == ["c a1 a2 b1 b2 d", "c d", "c a1 b1 d"]
+        assert find_matches(pattern, "c a1 b1 u a2 b2 d") == ["c a1 b1 d", "c d"]
 
     def test_group_pattern_can_be_nested_in_another_group_pattern(self):
         inner = begin("b").next("c").where(like("c"))
         pattern = begin("a").next(Pattern.begin(inner).times(2).next("d").where(like("d")))
-        assert found(pattern, "a b1 c1 b2 c2 d") == ["a b1 b2 c1 c2 d"]
+        assert find_matches(pattern, "a b1 c1 b2 c2 d") == ["a b1 b2 c1 c2 d"]
 
     def test_looping_group_that_can_match_an_empty_sequence_is_rejected(self):
         loop = begin("c").next(begin("a").optional()).one_or_more()
@@ -322,7 +328,7 @@ class TestSkip:
     )
     def test_skip_to_next_strategy_keeps_only_one_match_per_start_event(self, skip, expected):
         pattern = begin("s", skip).next("r").where(like("r")).one_or_more()
-        assert found(pattern, "s1 r1 r2 s2 r3") == expected
+        assert find_matches(pattern, "s1 r1 r2 s2 r3") == expected
 
     def test_complete_match_is_held_back_while_an_earlier_partial_match_could_discard_it(self):
         skip = AfterMatchSkipStrategy.skip_past_last_event()
@@ -332,8 +338,8 @@ class TestSkip:
 
         pattern = begin("ab", skip).followed_by("c").where(grows)
         # [b2 c2] is complete, but the earlier partial match [a1] may still discard it.
-        assert found(pattern, "a1 b2 c2") == []
-        assert found(pattern, "a1 b2 c2 c1") == ["a1 c1"]
+        assert find_matches(pattern, "a1 b2 c2") == []
+        assert find_matches(pattern, "a1 b2 c2 c1") == ["a1 c1"]
         assert run(pattern.within(5), ["a1", "b2", "c2", "x"], [0, 1, 2, 5])[0] == ["b2 c2"]
 
     def test_skip_strategy_determines_how_far_matches_of_repeated_events_overlap(self):
@@ -343,40 +349,40 @@ class TestSkip:
             return begin("b", skip).times(2).next("end").where(like("b")).times(2)
 
         first = AfterMatchSkipStrategy.skip_to_first("end")
-        assert found(twice(first), events) == ["b1 b2 b3 b4", "b3 b4 b5 b6"]
+        assert find_matches(twice(first), events) == ["b1 b2 b3 b4", "b3 b4 b5 b6"]
         last = AfterMatchSkipStrategy.skip_to_last("end")
-        assert found(twice(last), events) == ["b1 b2 b3 b4", "b4 b5 b6 b7"]
+        assert find_matches(twice(last), events) == ["b1 b2 b3 b4", "b4 b5 b6 b7"]
         past = AfterMatchSkipStrategy.skip_past_last_event()
-        assert found(begin("b", past).times(3), events) == ["b1 b2 b3", "b4 b5 b6"]
+        assert find_matches(begin("b", past).times(3), events) == ["b1 b2 b3", "b4 b5 b6"]
 
     def test_skip_strategy_emits_only_the_first_of_several_alternative_matches(self):
         past = AfterMatchSkipStrategy.skip_past_last_event()
         pattern = begin("a", past).followed_by_any("b").where(like("b"))
         pattern = pattern.followed_by_any("c").where(like("c")).followed_by("d").where(like("d"))
-        assert found(pattern, "a1 a2 b1 b2 c1 c2 d1 d2") == ["a1 b1 c1 d1"]
+        assert find_matches(pattern, "a1 a2 b1 b2 c1 c2 d1 d2") == ["a1 b1 c1 d1"]
         following = begin("a", AfterMatchSkipStrategy.skip_to_next())
         following = following.followed_by_any("b").where(like("b"))
-        assert found(following, "a1 b1 a2 b2") == ["a1 b1", "a2 b2"]
+        assert find_matches(following, "a1 b1 a2 b2") == ["a1 b1", "a2 b2"]
 
     def test_skip_to_last_strategy_can_target_a_leading_or_trailing_loop(self):
         skip = AfterMatchSkipStrategy.skip_to_last("b")
         end = begin("a", skip).next("b").where(like("b")).one_or_more().consecutive()
-        assert found(end, "a1 b1 a2 b2 b3 a3 b4") == ["a1 b1", "a2 b2", "a3 b4"]
+        assert find_matches(end, "a1 b1 a2 b2 b3 a3 b4") == ["a1 b1", "a2 b2", "a3 b4"]
         last = begin("a", AfterMatchSkipStrategy.skip_to_last("a")).one_or_more().consecutive()
         last = last.greedy().next("b").where(like("b"))
-        assert found(last, "a1 a2 a3 b1") == ["a1 a2 a3 b1", "a3 b1"]
+        assert find_matches(last, "a1 a2 a3 b1") == ["a1 a2 a3 b1", "a3 b1"]
 
     def test_throw_exception_on_miss_option_raises_if_the_skip_target_matched_no_event(self):
         skip = AfterMatchSkipStrategy.skip_to_first("b").throw_exception_on_miss()
         pattern = begin("a", skip).next("b").where(like("b")).optional().next("c").where(like("c"))
-        assert found(pattern, "a b c") == ["a b c"]
+        assert find_matches(pattern, "a b c") == ["a b c"]
         with pytest.raises(ProgramError, match="cannot skip to 'b'"):
-            found(pattern, "a c")
+            find_matches(pattern, "a c")
 
     def test_match_is_still_emitted_if_the_skip_target_matched_no_event(self):
         pattern = begin("a", AfterMatchSkipStrategy.skip_to_first("b")).next("b").where(like("b"))
         pattern = pattern.one_or_more().optional().consecutive().next("c").where(like("c"))
-        assert found(pattern, "a c") == ["a c"]
+        assert find_matches(pattern, "a c") == ["a c"]
 
     def test_matches_are_emitted_in_the_order_of_their_first_events(self):
         def same(event, context):
@@ -385,7 +391,7 @@ class TestSkip:
 
         pattern = begin("a", AfterMatchSkipStrategy.skip_to_first("c"))
         pattern = pattern.followed_by("c").where(like("c")).followed_by("b").where(same)
-        assert found(pattern, "a1 c a2 c b2 b1") == ["a1 c b1", "a2 c b2"]
+        assert find_matches(pattern, "a1 c a2 c b2 b1") == ["a1 c b1", "a2 c b2"]
 
 
 class TestConditions:
@@ -439,14 +445,18 @@ def test_nfa_rejects_invalid_patterns():
 def all_matches(pattern: Pattern, events) -> list[str]:
     """Return all matches by checking every choice of events for every repetition count."""
     stages = pattern.stages()
-    takes = [one for one in stages if one.kind is StageKind.TAKE]
+    takes = [stage for stage in stages if stage.kind is StageKind.TAKE]
     choices = []
     for stage in takes:
         most = len(events) if stage.at_most is None else min(stage.at_most, len(events))
         choices.append([0] * stage.optional + list(range(stage.at_least, most + 1)))
     result = []
     for counts in itertools.product(*choices):
-        slots = [one for one, count in zip(takes, counts, strict=True) for _ in range(count)]
+        slots = [
+            other_stage
+            for other_stage, count in zip(takes, counts, strict=True)
+            for _ in range(count)
+        ]
         for picked in itertools.combinations(range(len(events)), len(slots)):
             if slots and allowed(pattern, slots, picked, events):
                 result.append(" ".join(events[index] for index in picked))
@@ -455,23 +465,25 @@ def all_matches(pattern: Pattern, events) -> list[str]:
 
 def allowed(pattern, slots, picked, events) -> bool:
     stages = pattern.stages()
-    for one in stages:
-        one.greedy &= one.at_least != one.at_most
+    for candidate in stages:
+        candidate.greedy &= candidate.at_least != candidate.at_most
 
     def ok(stage, index):
         return stage.condition(events[index], None)
 
     if not all(ok(stage, index) for stage, index in zip(slots, picked, strict=True)):
         return False
-    within = min((one.within_ms for one in stages if one.within_ms), default=None)
+    within = min((stage.within_ms for stage in stages if stage.within_ms), default=None)
     if within is not None and picked[-1] - picked[0] >= within:
         return False
     left = stages.index(slots[-1])
-    waited_for = [one for one in stages[left:-1] if one.greedy or one.kind is StageKind.NOT_NEXT]
-    if any(ok(one, picked[-1]) for one in waited_for):
+    waited_for = [
+        stage for stage in stages[left:-1] if stage.greedy or stage.kind is StageKind.NOT_NEXT
+    ]
+    if any(ok(other_stage, picked[-1]) for other_stage in waited_for):
         return False
     # Greedy stages that are skipped at the start must not match the first event.
-    if any(one.greedy and ok(one, picked[0]) for one in stages[: stages.index(slots[0])]):
+    if any(stage.greedy and ok(stage, picked[0]) for stage in stages[: stages.index(slots[0])]):
         return False
     for step in range(1, len(picked)):
         before, stage = slots[step - 1], slots[step]
@@ -492,8 +504,8 @@ def allowed(pattern, slots, picked, events) -> bool:
                 return False
             if not loop and other.greedy and any(ok(other, n) for n in range(low + 1, high + 1)):
                 return False
-            begun = not loop or slots[:step].count(stage) >= stage.at_least
-            if begun and other.kind is StageKind.NOT_NEXT and ok(other, low + 1):
+            has_minimum = not loop or slots[:step].count(stage) >= stage.at_least
+            if has_minimum and other.kind is StageKind.NOT_NEXT and ok(other, low + 1):
                 return False
         if not loop and before.greedy and any(ok(before, n) for n in range(low + 1, high + 1)):
             return False
@@ -522,9 +534,9 @@ def patterns(draw) -> Pattern:
             else:
                 pattern.times(*map(int, quantifier.split()[1:]))
             inner = [Pattern.consecutive, Pattern.allow_combinations, Pattern.greedy]
-            for one in draw(st.lists(st.sampled_from(inner), max_size=2, unique=True)):
+            for modifier in draw(st.lists(st.sampled_from(inner), max_size=2, unique=True)):
                 with suppress(ProgramError):  # allow_combinations conflicts with the others
-                    one(pattern)
+                    modifier(pattern)
         greedy = pattern.get_previous() is not None and pattern.stages()[-2].greedy
         optional = not greedy and not behind_not and draw(st.integers(0, 3)) == 0
         if optional:

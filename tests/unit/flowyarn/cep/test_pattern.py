@@ -11,10 +11,10 @@ from flowyarn.errors import ProgramError
 
 def test_two_sequences_built_from_the_same_start_pattern_are_independent() -> None:
     start = Pattern.begin("start")
-    one, other = start.next("one"), start.followed_by("other")
-    assert [stage.name for stage in one.stages()] == ["start", "one"]
+    first, other = start.next("one"), start.followed_by("other")
+    assert [stage.name for stage in first.stages()] == ["start", "one"]
     assert [stage.name for stage in other.stages()] == ["start", "other"]
-    assert one.get_previous() is start
+    assert first.get_previous() is start
     assert other.get_name() == "other"
 
 
@@ -44,7 +44,7 @@ def test_conditions_accept_objects_and_callables() -> None:
     assert stage.condition(6, None)
     assert not stage.condition(5, None)
     (typed,) = Pattern.begin("a").subtype(str).stages()
-    assert [typed.condition(one, None) for one in ("x", 1)] == [True, False]
+    assert [typed.condition(event, None) for event in ("x", 1)] == [True, False]
     (plain,) = Pattern.begin("a").where(bool).or_where(lambda n, least=0: n == least).stages()
     assert not plain.condition.iterative
     assert plain.condition(0, None)

@@ -111,24 +111,24 @@ def test_processing_time_mode_uses_the_clock_for_match_timestamps_and_timeouts()
 
 
 class Downwards:
-    def compare(self, one, other):
-        return other[1] - one[1]
+    def compare(self, left, other):
+        return other[1] - left[1]
 
 
 def test_comparator_orders_events_with_equal_timestamps() -> None:
     pattern = Pattern.begin("one").next("two")
     stream = StreamExecutionEnvironment.get_execution_environment().from_collection([("k", 1)])
     keyed = stream.key_by(first)
-    found = CEP.pattern(keyed, pattern, Downwards()).select(
+    matches = CEP.pattern(keyed, pattern, Downwards()).select(
         lambda match: (match["one"][0][1], match["two"][0][1])
     )
-    with OperatorHarness(spec_of(found), keys=(first,)) as harness:
+    with OperatorHarness(spec_of(matches), keys=(first,)) as harness:
         harness.process_elements(("a", 1), ("a", 3), ("a", 2), ("a", 9), timestamps=[5, 5, 5, 6])
         harness.process_watermark(6)
         assert harness.records == [(3, 2), (2, 1), (1, 9)]
-    upwards = CEP.pattern(keyed, pattern, lambda one, other: one[1] - other[1])
-    found = upwards.in_processing_time().select(lambda match: match["two"][0][1])
-    with OperatorHarness(spec_of(found), keys=(first,)) as harness:
+    upwards = CEP.pattern(keyed, pattern, lambda left, other: left[1] - other[1])
+    matches = upwards.in_processing_time().select(lambda match: match["two"][0][1])
+    with OperatorHarness(spec_of(matches), keys=(first,)) as harness:
         harness.process_elements(("a", 3), ("a", 1), ("a", 2))
         assert harness.records == []
         harness.advance_time(1)
@@ -150,8 +150,8 @@ def test_rich_conditions_are_opened_and_closed(tmp_path) -> None:
 
     stream = StreamExecutionEnvironment.get_execution_environment().from_collection([("k", 1)])
     pattern = Pattern.begin("high").where(Above())
-    found = CEP.pattern(stream.key_by(first), pattern).select(lambda match: match["high"][0][1])
-    with OperatorHarness(spec_of(found), keys=(first,)) as harness:
+    matches = CEP.pattern(stream.key_by(first), pattern).select(lambda match: match["high"][0][1])
+    with OperatorHarness(spec_of(matches), keys=(first,)) as harness:
         harness.process_elements(("a", 5), ("a", 6), timestamps=[1, 2])
         harness.process_watermark(2)
         assert harness.records == [6]
@@ -165,8 +165,8 @@ def test_condition_context_exposes_timestamp_and_processing_time(tmp_path) -> No
         return (tmp_path / "times").write_text(str(times)) == 0
 
     stream = StreamExecutionEnvironment.get_execution_environment().from_collection([("k", 1)])
-    found = CEP.pattern(stream.key_by(first), Pattern.begin("a").where(asked)).select(len)
-    with OperatorHarness(spec_of(found), keys=(first,)) as harness:
+    matches = CEP.pattern(stream.key_by(first), Pattern.begin("a").where(asked)).select(len)
+    with OperatorHarness(spec_of(matches), keys=(first,)) as harness:
         harness.process_elements(("a", 1), timestamps=[5])
         harness.advance_time(7)
         harness.process_watermark(5)
@@ -188,14 +188,14 @@ def test_event_without_timestamp_raises() -> None:
     seed=st.integers(0, 99),
 )
 def test_output_is_independent_of_batching_and_snapshots(events, seed) -> None:
-    made = Script()
+    timeline = Script()
     for index, (key, number, time) in enumerate(events):
-        made.record((key, number), time)
+        timeline.record((key, number), time)
         if index % 4 == 3:
-            made.watermark(index)
+            timeline.watermark(index)
     check_operator(
         lambda room: operator(lambda p: p.process(Report()), room),
-        made,
+        timeline,
         seed,
         side_outputs=("cut",),
     )
@@ -269,15 +269,15 @@ def test_restore_with_different_pattern_is_rejected() -> None:
     def harness(pattern):
         env = StreamExecutionEnvironment.get_execution_environment()
         stream = env.from_collection([("k", 1)]).key_by(lambda event: event[0])
-        found = CEP.pattern(stream, pattern).in_processing_time().process(Report())
-        return OperatorHarness(spec_of(found), keys=(first,), side_outputs=("cut",))
+        matches = CEP.pattern(stream, pattern).in_processing_time().process(Report())
+        return OperatorHarness(spec_of(matches), keys=(first,), side_outputs=("cut",))
 
     with harness(rising()) as before:
         before.process_elements(("a", 1))
         snapshot = before.snapshot()
-    with harness(rising()).open(snapshot) as again:
-        again.process_elements(("a", 7))
-        assert [row[:2] for row in again.records] == [(("a", 1), ("a", 7))]
+    with harness(rising()).open(snapshot) as restored:
+        restored.process_elements(("a", 7))
+        assert [row[:2] for row in restored.records] == [(("a", 1), ("a", 7))]
     changed = harness(rising().followed_by("more"))
     with pytest.raises(StateError, match=r"as Pattern\(.*, and is declared as Pattern\(.*more"):
         changed.open(snapshot)

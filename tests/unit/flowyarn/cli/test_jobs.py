@@ -23,13 +23,13 @@ def job(jid, name, state, start_ms):
 
 @pytest.fixture
 def jobs(cluster):
-    found = [
+    jobs = [
         job(C, "done", "FINISHED", 1_700_000_003_000),
         job(B, "again", "RESTARTING", 1_700_000_002_000),
         job(A, "counts", "RUNNING", 1_700_000_001_000),
         job(D, HOSTILE, "CREATED", 1_700_000_004_000),
     ]
-    cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": found}
+    cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": jobs}
     return cluster
 
 
@@ -71,12 +71,12 @@ def test_flow_list_prints_the_jobs_selected_by_its_status_options(jobs, capsys, 
 
 
 def test_flow_list_shows_diagnosed_job_problems_with_suggested_fixes(cluster, capsys):
-    found = {"rule": "event-time", "sentence": "It waits for \x1bsouth", "advice": "fix south"}
-    ill = job(A, "counts", "RUNNING", 1000) | {"diagnosis": [found | {"since": 1}]}
+    finding = {"rule": "event-time", "sentence": "It waits for \x1bsouth", "advice": "fix south"}
+    ill = job(A, "counts", "RUNNING", 1000) | {"diagnosis": [finding | {"since": 1}]}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": [ill]}
     assert flow(["list", "-m", cluster.address]) == 0
-    told = "    ! It waits for \\x1bsouth\n      fix south\n"
-    assert told in capsys.readouterr().out
+    expected = "    ! It waits for \\x1bsouth\n      fix south\n"
+    assert expected in capsys.readouterr().out
 
 
 def test_flow_list_shows_the_latest_checkpoint_and_restart_count_of_each_job(cluster, capsys):
@@ -93,8 +93,8 @@ def test_flow_list_shows_the_latest_checkpoint_and_restart_count_of_each_job(clu
     )
     assert "    checkpoint 8; restarted once" in lines
     assert flow(["list", "-m", cluster.address, "--json"]) == 0
-    [found] = json.loads(capsys.readouterr().out)
-    assert (found["restarts"], found["checkpoint"]) == (3, {"id": 17, "timestamp": 10_000})
+    [entry] = json.loads(capsys.readouterr().out)
+    assert (entry["restarts"], entry["checkpoint"]) == (3, {"id": 17, "timestamp": 10_000})
 
 
 def test_flow_info_shows_the_status_of_a_job(cluster, capsys):
@@ -119,10 +119,10 @@ def test_flow_info_shows_the_status_of_a_job(cluster, capsys):
     for path, answer in answers.items():
         cluster.answers["GET", f"/v1{path}"] = 200, answer
     assert flow(["info", "-m", cluster.address, A[:8]]) == 0
-    told = capsys.readouterr().out
-    assert f"{at(5000)} in Map (1/2), 2 times\nValueError: \\x1bno\n" in told
-    assert told.count("ValueError") == 1
-    assert "1,200" in told and "flow run -s /kept/chk-7 ..." in told
+    output = capsys.readouterr().out
+    assert f"{at(5000)} in Map (1/2), 2 times\nValueError: \\x1bno\n" in output
+    assert output.count("ValueError") == 1
+    assert "1,200" in output and "flow run -s /kept/chk-7 ..." in output
     assert flow(["info", "--json", A, "-m", cluster.address]) == 0, "options may follow the id"
     assert json.loads(capsys.readouterr().out) == details
 
@@ -137,9 +137,9 @@ def test_flow_list_reports_that_an_empty_cluster_has_no_jobs(cluster, capsys):
 
 def test_flow_list_prints_jobs_as_json_with_the_json_option(jobs, capsys):
     assert flow(["list", "-m", jobs.address, "-a", "--json"]) == 0
-    found = json.loads(capsys.readouterr().out)
-    assert [one["id"] for one in found] == [B, A, D, C]
-    assert found[1] == {
+    entries = json.loads(capsys.readouterr().out)
+    assert [entry["id"] for entry in entries] == [B, A, D, C]
+    assert entries[1] == {
         "id": A,
         "name": "counts",
         "state": "RUNNING",
@@ -192,27 +192,29 @@ def test_flow_cancel_cancels_the_job_and_prints_a_confirmation(cluster, capsys):
     assert capsys.readouterr().out == f"Cancelling job {A}.\nCancelled job {A}.\n"
 
 
-@pytest.mark.parametrize(("deleted", "told"), [(False, ["/c/a"]), (True, [])])
-def test_flow_cancel_prints_the_location_of_the_retained_checkpoint(cluster, capsys, deleted, told):
+@pytest.mark.parametrize(("deleted", "expected"), [(False, ["/c/a"]), (True, [])])
+def test_flow_cancel_prints_the_location_of_the_retained_checkpoint(
+    cluster, capsys, deleted, expected
+):
     cluster.answers["PATCH", f"/v1/jobs/{A}?mode=cancel"] = 202, {}
-    kept = {"enabled": True, "delete_on_cancellation": deleted}
-    cluster.answers["GET", f"/v1/jobs/{A}/checkpoints/config"] = 200, {"externalization": kept}
+    retention = {"enabled": True, "delete_on_cancellation": deleted}
+    cluster.answers["GET", f"/v1/jobs/{A}/checkpoints/config"] = 200, {"externalization": retention}
     latest = {"completed": {"external_path": "/c/a/chk-7"}}
     cluster.answers["GET", f"/v1/jobs/{A}/checkpoints"] = 200, {"latest": latest}
     assert flow(["cancel", "-m", cluster.address, A]) == 0
-    assert re.findall("is retained in (.*)[.] Restore", capsys.readouterr().out) == told
+    assert re.findall("is retained in (.*)[.] Restore", capsys.readouterr().out) == expected
 
 
 def test_flow_cancel_fails_for_an_unknown_job(cluster, capsys):
     assert flow(["cancel", "-m", cluster.address, A]) == 1
-    found = capsys.readouterr()
-    assert found.out == f"Cancelling job {A}.\n"
-    assert found.err.startswith(f"error: job {A} not found on the cluster\n")
+    captured = capsys.readouterr()
+    assert captured.out == f"Cancelling job {A}.\n"
+    assert captured.err.startswith(f"error: job {A} not found on the cluster\n")
 
 
 def test_flow_cancel_accepts_a_unique_job_id_prefix(cluster, capsys):
     ids = [A, "f" * 32, "f" * 31 + "0"]
-    overview = {"jobs": [{"jid": one} for one in ids]}
+    overview = {"jobs": [{"jid": job_id} for job_id in ids]}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, overview
     cluster.answers["PATCH", f"/v1/jobs/{A}?mode=cancel"] = 202, {}
     assert flow(["cancel", "-m", cluster.address, A[:8]]) == 0
@@ -254,5 +256,5 @@ def test_shell_completion_offers_job_ids(jobs, monkeypatch, capsys):
         monkeypatch.setenv("COMP_CWORD", str(len(words.split()) - 1))
         with pytest.raises(SystemExit):
             flow([])
-        told = capsys.readouterr()
-        assert (told.out.rstrip("\n"), told.err) == (expected.rstrip("\n"), "")
+        captured = capsys.readouterr()
+        assert (captured.out.rstrip("\n"), captured.err) == (expected.rstrip("\n"), "")

@@ -19,8 +19,8 @@ HELP_TIMES_CLICK = 3
 
 
 def captured_output(capsys):
-    found = capsys.readouterr()
-    return found.out, found.err
+    captured = capsys.readouterr()
+    return captured.out, captured.err
 
 
 def cpu_s(program: str) -> tuple[float, subprocess.CompletedProcess[str]]:
@@ -124,9 +124,9 @@ def test_closed_stdout_pipe_prints_no_error():
 
 
 def test_deleted_working_directory_is_reported(tmp_path, monkeypatch, capsys):
-    (gone := tmp_path / "gone").mkdir()
-    monkeypatch.chdir(gone)
-    gone.rmdir()
+    (deleted := tmp_path / "gone").mkdir()
+    monkeypatch.chdir(deleted)
+    deleted.rmdir()
     assert flow(["run", "job.py"]) == 1
     assert capsys.readouterr().err.startswith("error: the working directory no longer exists")
 

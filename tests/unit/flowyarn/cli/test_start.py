@@ -23,11 +23,11 @@ def test_ctrl_c_during_imports_exits_quietly(monkeypatch, before, loading):
             return lambda: seen.append(signal.getsignal(signal.SIGINT)) or 7
 
     monkeypatch.setitem(sys.modules, "flowyarn.cli.main", Loading("flowyarn.cli.main"))
-    mine = signal.signal(signal.SIGINT, before)
+    handler = signal.signal(signal.SIGINT, before)
     try:
         assert start.flow() == 7
     finally:
-        signal.signal(signal.SIGINT, mine)
+        signal.signal(signal.SIGINT, handler)
     assert seen == [loading, before]
 
 

@@ -141,12 +141,12 @@ def test_session_in_the_yarn_properties_file_is_the_default_target(ran, capsys):
     path = properties_file({})
     write_properties(path, LastSession("application_1_0009"))
     assert flow(["run", "job.py"]) == 1
-    said = capsys.readouterr().err
-    assert "HADOOP_CONF_DIR is not set" in said and "points to that cluster" in said
-    assert "stale" not in said
+    stderr = capsys.readouterr().err
+    assert "HADOOP_CONF_DIR is not set" in stderr and "points to that cluster" in stderr
+    assert "stale" not in stderr
     assert flow(["run", "-t", "local", "job.py"]) == 0
     assert flow(["run", "-m", "host:1", "job.py"]) == 0
-    assert [one["target"] for one in ran] == ["local", "remote"]
+    assert [context["target"] for context in ran] == ["local", "remote"]
 
 
 def test_jobs_inherit_the_configuration_of_their_yarn_session(ran, monkeypatch):
@@ -185,5 +185,5 @@ def test_properties_file_is_accessible_only_to_owner(tmp_path):
     write_properties(path, LastSession("application_1_0001"))
     write_properties(path, LastSession("application_1_0002"))
     assert path.stat().st_mode & 0o777 == 0o600 and path.stat().st_uid == os.getuid()
-    assert [one.name for one in Path(tmp_path, "new").iterdir()] == [path.name]
+    assert [path.name for path in Path(tmp_path, "new").iterdir()] == [path.name]
     assert read_properties(path) == LastSession("application_1_0002")

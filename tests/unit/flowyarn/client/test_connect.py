@@ -103,8 +103,8 @@ class Https:
 def test_bearer_token_is_sent_only_to_a_cluster_that_shares_the_client_secret(secret):
     cluster = issue_certificates(b"a" * 32)
     with Https(cluster.certificate, cluster.key) as server:
-        own = {"rest.address": server.address, "security.internal.secret-file": secret("a")}
-        connect(own).get("/jobs")
+        options = {"rest.address": server.address, "security.internal.secret-file": secret("a")}
+        connect(options).get("/jobs")
         assert server.tokens == [f"Bearer {rest_token(b'a' * 32)}"]
         for other in ({"security.internal.secret-file": secret("b")}, {"security.rest.token": "t"}):
             with pytest.raises(

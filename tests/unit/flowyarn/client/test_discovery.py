@@ -18,10 +18,10 @@ def pid_dir(tmp_path, monkeypatch):
 def write(job_manager, pid_dir):
     """Return a function that writes a cluster's address file, by default for a live process."""
 
-    def write(name="flowyarn-1-standalone.json", *, age_s=0, **said):
+    def write(name="flowyarn-1-standalone.json", *, age_s=0, **fields):
         running = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": job_manager}
         path = pid_dir / name
-        path.write_text(json.dumps(running | said))
+        path.write_text(json.dumps(running | fields))
         os.utime(path, (1e9 - age_s, 1e9 - age_s))
         return path
 
@@ -45,8 +45,8 @@ def test_address_file_of_dead_cluster_is_stale(write):
     child = subprocess.Popen([sys.executable, "-c", ""])
     child.wait()
     write(pid=child.pid)
-    found = find_standalone()
-    assert isinstance(found, Stale) and str(child.pid) in found.reason
+    result = find_standalone()
+    assert isinstance(result, Stale) and str(child.pid) in result.reason
     write(pid=os.getpid())  # the pid was reused by a process other than a JobManager
     assert isinstance(find_standalone(), Stale)
 
@@ -55,12 +55,12 @@ def test_malformed_address_file_is_reported_as_stale(pid_dir):
     path = pid_dir / "flowyarn-1-standalone.json"
     for text in ("{", "[]", "{}", '{"rest": 1, "rpc": 2, "pid": "x"}'):
         path.write_text(text)
-        found = find_standalone()
-        assert isinstance(found, Stale) and found.path == path
+        result = find_standalone()
+        assert isinstance(result, Stale) and result.path == path
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_address_file_of_another_user_is_not_trusted(write):
     os.chown(write(), 65534, 65534)
-    found = find_standalone()
-    assert isinstance(found, Stale) and "65534" in found.reason
+    result = find_standalone()
+    assert isinstance(result, Stale) and "65534" in result.reason

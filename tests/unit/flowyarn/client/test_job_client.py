@@ -225,15 +225,17 @@ def test_restart_details_are_polled_until_the_restored_checkpoint_is_known(clust
 
 
 def test_get_accumulators_returns_user_accumulator_values_by_name(cluster, job):
-    found = {"user-task-accumulators": [{"name": "n", "type": "Long", "value": "3"}]}
-    cluster.answers["GET", f"{PATH}/accumulators"] = 200, found
+    body = {"user-task-accumulators": [{"name": "n", "type": "Long", "value": "3"}]}
+    cluster.answers["GET", f"{PATH}/accumulators"] = 200, body
     assert job.get_accumulators().result() == {"n": "3"}
 
 
 def test_savepoints_are_triggered_and_awaited(cluster, job, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    begun = 202, {"request-id": "t"}
-    cluster.answers["POST", f"{PATH}/savepoints"] = cluster.answers["POST", f"{PATH}/stop"] = begun
+    accepted = 202, {"request-id": "t"}
+    cluster.answers["POST", f"{PATH}/savepoints"] = cluster.answers["POST", f"{PATH}/stop"] = (
+        accepted
+    )
     running = 200, {"status": {"id": "IN_PROGRESS"}, "operation": None}
     done = 200, {"status": {"id": "COMPLETED"}, "operation": {"location": "/s/savepoint-1"}}
     cluster.answers["GET", f"{PATH}/savepoints/t"] = [running, done]

@@ -41,15 +41,15 @@ def test_program_can_be_read_from_pipe(here):
 @pytest.mark.parametrize("entry", ["main", "job:main", "job.main"])
 def test_entry_point_option_selects_a_function_in_the_script(here, entry):
     job = write(here / "job.py")
-    found = find_program("job.py", entry=entry)
-    assert (found.kind, found.target) == ("entry", "job:main")
-    assert (found.search_paths, found.ship) == ((str(here),), (str(job),))
+    resolved = find_program("job.py", entry=entry)
+    assert (resolved.kind, resolved.target) == ("entry", "job:main")
+    assert (resolved.search_paths, resolved.ship) == ((str(here),), (str(job),))
 
 
 def test_directory_with_a_main_module_is_accepted_as_a_program(here):
     write(here / "app" / "__main__.py")
-    found = find_program("app")
-    assert (found.kind, found.target, found.ship) == (
+    resolved = find_program("app")
+    assert (resolved.kind, resolved.target, resolved.ship) == (
         "directory",
         str(here / "app"),
         (str(here / "app"),),
@@ -59,15 +59,19 @@ def test_directory_with_a_main_module_is_accepted_as_a_program(here):
 def test_package_directory_with_a_main_module_is_executed_as_a_module(here):
     write(here / "app" / "__main__.py")
     write(here / "app" / "__init__.py")
-    found = find_program("app/")
-    assert (found.kind, found.target, found.search_paths) == ("module", "app", (str(here),))
+    resolved = find_program("app/")
+    assert (resolved.kind, resolved.target, resolved.search_paths) == (
+        "module",
+        "app",
+        (str(here),),
+    )
 
 
 def test_entry_point_option_selects_a_function_in_a_program_directory(here):
     write(here / "app" / "jobs.py")
-    found = find_program("app", entry="jobs:main")
-    assert (found.kind, found.target) == ("entry", "jobs:main")
-    assert found.search_paths == found.ship == (str(here / "app"),)
+    resolved = find_program("app", entry="jobs:main")
+    assert (resolved.kind, resolved.target) == ("entry", "jobs:main")
+    assert resolved.search_paths == resolved.ship == (str(here / "app"),)
 
 
 def archive(path, *names):
@@ -81,8 +85,8 @@ def test_zip_archives_and_wheels_are_accepted_as_programs(here):
     archive(here / "a.zip", "__main__.py", "lib.py")
     archive(here / "b.whl", "app/__init__.py", "app/__main__.py", "b.dist-info/METADATA")
     assert find_program("a.zip").kind == "directory"
-    found = find_program("b.whl")
-    assert (found.kind, found.target, found.search_paths) == (
+    resolved = find_program("b.whl")
+    assert (resolved.kind, resolved.target, resolved.search_paths) == (
         "module",
         "app",
         (str(here / "b.whl"),),
@@ -95,7 +99,7 @@ def test_program_can_be_specified_by_its_module_name():
 
 
 @pytest.mark.parametrize(
-    ("said", "kind", "reason"),
+    ("arguments", "kind", "reason"),
     [
         ({"path": None}, UsageError, "no program specified"),
         ({"path": ""}, UsageError, "no program specified"),
@@ -108,14 +112,14 @@ def test_program_can_be_specified_by_its_module_name():
         ({"path": "text.txt", "entry": "main"}, ProgramError, "cannot use -c with"),
     ],
 )
-def test_invalid_program_is_rejected(here, said, kind, reason):
+def test_invalid_program_is_rejected(here, arguments, kind, reason):
     write(here / "app" / "jobs.py")
     write(here / "fake.zip", "no zip")
     write(here / "old.jar")
     write(here / "text.txt")
     archive(here / "empty.zip", "lib/x.py")
     with pytest.raises(kind, match=reason):
-        find_program(**said)
+        find_program(**arguments)
 
 
 def test_error_for_a_directory_without_an_entry_point_lists_its_modules(here):
@@ -153,15 +157,15 @@ def test_child_process_receives_the_execution_settings_and_program_arguments(her
         plan_only="text",
     )
     assert code == 3
-    context, said = (here / "told").read_text().splitlines()
-    told = json.loads(said)
+    context, run_json = (here / "told").read_text().splitlines()
+    run_fields = json.loads(run_json)
     assert context == '{"target": "local"}'
-    assert (told["kind"], told["target"]) == ("file", str(job))
-    assert told["plan_only"] == "text"
+    assert (run_fields["kind"], run_fields["target"]) == ("file", str(job))
+    assert run_fields["plan_only"] == "text"
     assert (here / "arguments").read_text() == "--input\nx y\n"
-    own, archive = told["search_paths"]
+    unpacked, archive = run_fields["search_paths"]
     assert archive == str(here / "other.zip")
-    assert "flowyarn-pyfs-" in own and not os.path.exists(own)
+    assert "flowyarn-pyfs-" in unpacked and not os.path.exists(unpacked)
 
 
 def test_long_argument_list_is_passed_to_program(here, driver):
@@ -205,9 +209,9 @@ def test_interpreter_without_flowyarn_is_reported(here):
 
 
 def test_child_terminates_when_parent_has_exited():
-    gone = subprocess.Popen(["true"])
-    gone.wait()
-    for parent, code in ((gone.pid, -signal.SIGTERM), (os.getpid(), 0)):
+    exited = subprocess.Popen(["true"])
+    exited.wait()
+    for parent, code in ((exited.pid, -signal.SIGTERM), (os.getpid(), 0)):
         done = subprocess.run(
             [sys.executable, "-c", "from flowyarn.client import program as p; p.end_with_parent()"],
             env={**os.environ, program.PARENT_VARIABLE: str(parent)},

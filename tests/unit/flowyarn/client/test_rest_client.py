@@ -18,7 +18,7 @@ from flowyarn.errors import (
 
 
 @pytest.mark.parametrize(
-    ("said", "meant"),
+    ("address", "meant"),
     [
         ("host", "https://host:8081"),
         ("host:6123", "https://host:6123"),
@@ -28,14 +28,16 @@ from flowyarn.errors import (
         ("[::1]:99", "http://[::1]:99"),
     ],
 )
-def test_parse_address_normalizes_to_url(said, meant):
-    assert parse_address(said) == meant
+def test_parse_address_normalizes_to_url(address, meant):
+    assert parse_address(address) == meant
 
 
-@pytest.mark.parametrize("said", ["", "host:port", "ftp://host", "http://host?x=1", "host:99999"])
-def test_invalid_address_raises_usage_error(said):
+@pytest.mark.parametrize(
+    "address", ["", "host:port", "ftp://host", "http://host?x=1", "host:99999"]
+)
+def test_invalid_address_raises_usage_error(address):
     with pytest.raises(UsageError, match="invalid JobManager address"):
-        parse_address(said)
+        parse_address(address)
 
 
 def test_requests_use_v1_prefix_and_bearer_token(cluster):
@@ -50,16 +52,16 @@ def test_job_is_submitted_as_multipart(cluster):
     cluster.answers["POST", "/v1/jobs"] = 202, {"jobUrl": "/jobs/abc"}
     digest = "ab" * 32
     client = RestClient(cluster.address, socket_path=cluster.socket_path)
-    found = client.submit(b"graph\r\n--x", {digest: b"\x00blob"})
-    assert found == "/jobs/abc"
+    request_parts = client.submit(b"graph\r\n--x", {digest: b"\x00blob"})
+    assert request_parts == "/jobs/abc"
     _, _, headers, body = cluster.requests[0]
     boundary = headers["Content-Type"].split("boundary=")[1].encode()
     parts = body.split(b"--" + boundary)[1:-1]
-    found = {
+    request_parts = {
         re.search(rb'name="([^"]+)"', head)[1].decode(): data.removesuffix(b"\r\n")
         for head, data in (part.split(b"\r\n\r\n", 1) for part in parts)
     }
-    assert found == {"jobgraph": b"graph\r\n--x", f"blob-{digest}": b"\x00blob"}
+    assert request_parts == {"jobgraph": b"graph\r\n--x", f"blob-{digest}": b"\x00blob"}
 
 
 def test_program_is_not_sent_to_unauthenticated_server(cluster):
@@ -114,10 +116,10 @@ def test_unresponsive_server_times_out():
 
 def test_rest_port_is_discovered_through_rpc_port(cluster):
     cluster.answers["GET", "/v1/jobs"] = 200, {"jobs": []}
-    asked = []
+    urls = []
 
     def find(url):
-        asked.append(url)
+        urls.append(url)
         return int(cluster.address.rpartition(":")[2])
 
     with socket.socket() as rpc:
@@ -136,7 +138,7 @@ def test_rest_port_is_discovered_through_rpc_port(cluster):
         client = RestClient(address, find=find)
         assert client.get("/jobs") == {"jobs": []}
         thread.join()
-    assert asked == [f"http://{address}"]
+    assert urls == [f"http://{address}"]
     assert client.url == f"http://{cluster.address}"
 
 

@@ -91,7 +91,7 @@ def test_row_field_extractor_schema_serializes_a_row_as_its_selected_bytes_field
 
 def test_simple_string_schema_deserializes_batch_to_column():
     messages = ["a", "", "ß\U0001f600", "a\x00b"]
-    columns = SimpleStringSchema().deserialize_columns([one.encode() for one in messages])
+    columns = SimpleStringSchema().deserialize_columns([message.encode() for message in messages])
     assert columns.column(0).to_pylist() == messages
     assert SimpleStringSchema().deserialize_columns([b"a", b"\xff"]) is None
     assert SimpleStringSchema("latin-1").deserialize_columns([b"a"]) is None

@@ -28,8 +28,8 @@ ALL = [
 @pytest.mark.parametrize("type_info", ALL, ids=str)
 def test_type_infos_are_equal_only_if_they_describe_the_same_type(type_info):
     assert [other for other in ALL if other == type_info] == [type_info]
-    again = pickle.loads(pickle.dumps(type_info))
-    assert again == type_info and hash(again) == hash(type_info)
+    copy = pickle.loads(pickle.dumps(type_info))
+    assert copy == type_info and hash(copy) == hash(type_info)
     assert _from_java_type(type_info.get_java_type_info()) == type_info
 
 

@@ -13,16 +13,16 @@ from flowyarn.system.cloudpickle_io import dumps, loads
 
 class Output:
     def __init__(self):
-        self.said = []
+        self.emitted = []
 
     def emit_watermark(self, timestamp_ms):
-        self.said.append(timestamp_ms)
+        self.emitted.append(timestamp_ms)
 
     def mark_idle(self):
-        self.said.append("idle")
+        self.emitted.append("idle")
 
     def mark_active(self):
-        self.said.append("active")
+        self.emitted.append("active")
 
 
 class FirstField(TimestampAssigner):
@@ -36,7 +36,7 @@ def run(strategy, timestamps):
     for timestamp in timestamps:
         generator.on_event(None, timestamp, output)
         generator.on_periodic_emit(output)
-    return output.said
+    return output.emitted
 
 
 def test_bounded_out_of_orderness_watermark_trails_the_highest_timestamp():
@@ -70,8 +70,8 @@ def test_strategies_are_immutable():
     assert full.idle_timeout_ms == 60_000
     assert full.alignment == WatermarkAlignment("group", 20_000, 1_000)
     assert full.max_out_of_orderness_ms == 0
-    again = loads(dumps(full, "the strategy"))
-    assert again.idle_timeout_ms == 60_000 and run(again, [5])[-1] == 4
+    copy = loads(dumps(full, "the strategy"))
+    assert copy.idle_timeout_ms == 60_000 and run(copy, [5])[-1] == 4
 
 
 def test_callable_is_accepted_as_timestamp_assigner():

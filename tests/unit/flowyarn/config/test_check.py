@@ -15,8 +15,8 @@ def test_valid_values_are_converted_to_strings():
 
 def test_enum_values_are_normalized():
     values = {"execution.checkpointing.mode": "at-least-once", "scheduler-mode": "reactive"}
-    known = {"execution.checkpointing.mode": "AT_LEAST_ONCE", "scheduler-mode": "REACTIVE"}
-    assert check(values) == (known, [])
+    supported = {"execution.checkpointing.mode": "AT_LEAST_ONCE", "scheduler-mode": "REACTIVE"}
+    assert check(values) == (supported, [])
 
 
 def test_key_with_none_value_is_dropped():
@@ -132,7 +132,7 @@ def test_values_of_non_sensitive_keys_are_not_masked(key):
 
 
 @pytest.mark.parametrize(
-    ("value", "shown"),
+    ("value", "expected"),
     [
         ("postgresql://me:hush@db:5432/x", "postgresql://me:******@db:5432/x"),
         ("redis://:hush@h, redis://:hu@sh@i", "redis://:******@h, redis://:******@i"),
@@ -149,8 +149,8 @@ def test_values_of_non_sensitive_keys_are_not_masked(key):
         ("-Dkey=value", "-Dkey=value"),
     ],
 )
-def test_secret_embedded_in_value_is_masked(value, shown):
-    assert hide_secrets({"x": value}) == {"x": shown}
+def test_secret_embedded_in_value_is_masked(value, expected):
+    assert hide_secrets({"x": value}) == {"x": expected}
 
 
 def test_latency_tracking_interval_of_zero_is_accepted_with_or_without_a_unit() -> None:

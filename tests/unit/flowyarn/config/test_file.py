@@ -109,9 +109,9 @@ def test_unreadable_file_error_includes_file_name(tmp_path):
 
 
 def test_explicit_directory_without_config_file_causes_warning(tmp_path):
-    told = []
-    assert not load_configuration(tmp_path, warn=told.append).to_dict()
-    assert told == [f"flow-conf.yaml not found in {tmp_path}; using default values"]
+    warnings = []
+    assert not load_configuration(tmp_path, warn=warnings.append).to_dict()
+    assert warnings == [f"flow-conf.yaml not found in {tmp_path}; using default values"]
 
 
 def test_empty_file_is_accepted(write):

@@ -119,14 +119,22 @@ def test_builder_rejects_invalid_configuration() -> None:
             configure(Elasticsearch7SinkBuilder())
         return str(raised.value)
 
-    assert "call set_emitter()" in message(lambda one: one.build())
-    assert "call set_hosts()" in message(lambda one: one.set_emitter(NUMBERS).build())
+    assert "call set_emitter()" in message(lambda sink_builder: sink_builder.build())
+    assert "call set_hosts()" in message(
+        lambda sink_builder: sink_builder.set_emitter(NUMBERS).build()
+    )
     for host in ("ftp://a:1", "a:b", "http://a/path", ":9200"):
-        assert "is not a valid host" in message(lambda one, host=host: one.set_hosts(host))
-    assert "hush" not in message(lambda one: one.set_hosts("http://me:hush@a:1"))
+        assert "is not a valid host" in message(
+            lambda sink_builder, host=host: sink_builder.set_hosts(host)
+        )
+    assert "hush" not in message(lambda sink_builder: sink_builder.set_hosts("http://me:hush@a:1"))
     exactly = DeliveryGuarantee.EXACTLY_ONCE
-    assert "with document IDs" in message(lambda one: one.set_delivery_guarantee(exactly))
-    assert "must be positive" in message(lambda one: one.set_bulk_flush_max_actions(0))
+    assert "with document IDs" in message(
+        lambda sink_builder: sink_builder.set_delivery_guarantee(exactly)
+    )
+    assert "must be positive" in message(
+        lambda sink_builder: sink_builder.set_bulk_flush_max_actions(0)
+    )
 
 
 def test_sink_repr_hides_credentials() -> None:
@@ -171,12 +179,14 @@ class Server:
                 server.headers, server.path = self.headers, self.path
                 server.bulks.append([json.loads(line) for line in lines])
                 server.may_answer.wait(DEADLINE_S)
-                actions = [one for one in server.bulks[-1] if {"index", "update"} & one.keys()]
+                actions = [
+                    action for action in server.bulks[-1] if {"index", "update"} & action.keys()
+                ]
                 answer = server.answers.pop(0) if server.answers else 200
                 if isinstance(answer, int) and answer != 200:
                     return self._answer(answer, {"error": {"type": "t", "reason": "because"}})
                 statuses = answer if isinstance(answer, list) else [200] * len(actions)
-                items = [{"index": {"status": one, **_error(one)}} for one in statuses]
+                items = [{"index": {"status": status, **_error(status)}} for status in statuses]
                 return self._answer(200, {"errors": statuses != [200] * len(items), "items": items})
 
             def _answer(self, status: int, content: Any) -> None:
@@ -214,9 +224,9 @@ def _error(status: int) -> dict[str, Any]:
 
 @pytest.fixture
 def server() -> Iterator[Server]:
-    made = Server()
-    yield made
-    made.close()
+    server = Server()
+    yield server
+    server.close()
 
 
 class Context(SimpleNamespace):
@@ -236,15 +246,17 @@ class Context(SimpleNamespace):
 
 
 def builder(server: Server, kind: Any = Elasticsearch7SinkBuilder) -> ElasticsearchSinkBuilderBase:
-    made: ElasticsearchSinkBuilderBase = kind().set_hosts(server.address).set_emitter(NUMBERS)
-    return made.set_bulk_flush_backoff_strategy(FlushBackoffType.CONSTANT, 2, 0)
+    sink_builder: ElasticsearchSinkBuilderBase = (
+        kind().set_hosts(server.address).set_emitter(NUMBERS)
+    )
+    return sink_builder.set_bulk_flush_backoff_strategy(FlushBackoffType.CONSTANT, 2, 0)
 
 
 def write(
-    made: ElasticsearchSinkBuilderBase, numbers: range, context: Context | None = None
+    sink_builder: ElasticsearchSinkBuilderBase, numbers: range, context: Context | None = None
 ) -> None:
     """Write one document per number, then flush and close the writer."""
-    writer = made.build().create_writer(context or Context())
+    writer = sink_builder.build().create_writer(context or Context())
     try:
         writer.write_batch(RecordBatch.from_rows([{"n": number} for number in numbers]), 0)
         writer.flush(True)
@@ -259,8 +271,8 @@ def test_bulk_requests_respect_action_and_size_limits(server: Server) -> None:
     write(builder(server).set_bulk_flush_max_actions(-1), range(5_000))
     assert server.numbers() == [list(range(5_000))]
     server.bulks.clear()
-    made = builder(server).set_bulk_flush_max_size_mb(1).build()
-    writer = made.create_writer(Context())
+    sink = builder(server).set_bulk_flush_max_size_mb(1).build()
+    writer = sink.create_writer(Context())
     writer.write_batch(RecordBatch.from_rows([{"n": n, "x": "x" * 300_000} for n in range(4)]), 0)
     writer.flush(True)
     writer.close()
@@ -307,14 +319,14 @@ def test_failure_handler_replaces_or_drops_failed_requests(server: Server) -> No
 
 
 def test_writer_fails_over_to_next_host(server: Server) -> None:
-    made = builder(server).set_hosts(["127.0.0.1:1", server.address, "127.0.0.1:2"])
-    made.set_bulk_flush_backoff_strategy(FlushBackoffType.NONE, 0, 0)
+    sink_builder = builder(server).set_hosts(["127.0.0.1:1", server.address, "127.0.0.1:2"])
+    sink_builder.set_bulk_flush_backoff_strategy(FlushBackoffType.NONE, 0, 0)
     for subtask in range(3):
-        write(made, range(1), Context(subtask_index=subtask))
+        write(sink_builder, range(1), Context(subtask_index=subtask))
     assert server.numbers() == [[0]] * 3
-    made.set_hosts(["127.0.0.1:1", "127.0.0.1:2"])
+    sink_builder.set_hosts(["127.0.0.1:1", "127.0.0.1:2"])
     with pytest.raises(OutputError, match="http://127.0.0.1:1, http://127.0.0.1:2 cannot be rea"):
-        write(made, range(1))
+        write(sink_builder, range(1))
 
 
 def test_flush_interval_sends_buffered_documents(server: Server) -> None:
@@ -381,8 +393,8 @@ def test_buffered_documents_are_sent_on_close_only_if_checkpointing_is_disabled(
 def test_writer_does_not_flush_on_checkpoint_if_the_delivery_guarantee_is_none(
     server: Server,
 ) -> None:
-    made = builder(server).set_delivery_guarantee(DeliveryGuarantee.NONE)
-    writer = made.build().create_writer(Context())
+    sink_builder = builder(server).set_delivery_guarantee(DeliveryGuarantee.NONE)
+    writer = sink_builder.build().create_writer(Context())
     writer.write({"n": 1}, WriteContext())
     writer.flush(False)
     assert server.bulks == []
@@ -392,9 +404,9 @@ def test_writer_does_not_flush_on_checkpoint_if_the_delivery_guarantee_is_none(
 
 
 def test_request_includes_credentials_headers_path_prefix_and_type(server: Server) -> None:
-    made = builder(server, Elasticsearch6SinkBuilder).set_connection_path_prefix("search/")
-    made.set_connection_username("me").set_connection_password("hush")
-    write(made.set_headers({"X-One": "1"}), range(1))
+    sink_builder = builder(server, Elasticsearch6SinkBuilder).set_connection_path_prefix("search/")
+    sink_builder.set_connection_username("me").set_connection_password("hush")
+    write(sink_builder.set_headers({"X-One": "1"}), range(1))
     assert server.path.startswith("/search/_bulk?")
     assert server.headers["Authorization"] == "Basic bWU6aHVzaA=="
     assert server.headers["X-One"] == "1"
@@ -407,9 +419,9 @@ def test_request_includes_credentials_headers_path_prefix_and_type(server: Serve
 )
 def test_rejected_request_error_explains_cause(server: Server, status: int, message: str) -> None:
     server.answers = [status]
-    made = builder(server, OpensearchSinkBuilder).set_connection_username("me")
+    sink_builder = builder(server, OpensearchSinkBuilder).set_connection_username("me")
     with pytest.raises(OutputError, match=message) as raised:
-        write(made, range(1))
+        write(sink_builder, range(1))
     assert raised.value.message.startswith(f"OpenSearch at http://{server.address} ")
     assert "t: because" in str(raised.value)
 
@@ -427,15 +439,17 @@ def test_tls_certificate_is_verified_unless_insecure_is_allowed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(certificates, "SERVER_NAME", "localhost")
-    own = certificates.issue_certificates(b"secret")
-    (tmp_path / "ca.pem").write_bytes(own.authority)
+    issued = certificates.issue_certificates(b"secret")
+    (tmp_path / "ca.pem").write_bytes(issued.authority)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    certificates.load_identity(context, own.certificate, own.key)
+    certificates.load_identity(context, issued.certificate, issued.key)
     server = Server(context)
-    made = builder(server).set_hosts(server.address.replace("127.0.0.1", "https://localhost"))
+    sink_builder = builder(server).set_hosts(
+        server.address.replace("127.0.0.1", "https://localhost")
+    )
     with pytest.raises(OutputError, match="the certificate of Elasticsearch at .* is not valid"):
-        write(made, range(1))
-    write(made.set_ca_certificates(str(tmp_path / "ca.pem")), range(1))
+        write(sink_builder, range(1))
+    write(sink_builder.set_ca_certificates(str(tmp_path / "ca.pem")), range(1))
     write(builder(server).set_hosts(f"https://{server.address}").set_allow_insecure(True), range(2))
     assert server.numbers() == [[0], [0, 1]]
     server.close()

@@ -54,7 +54,7 @@ class Wire:
 
     def call_async(self, work, handler, *, delay_ms=0, period_ms=None):
         assert not delay_ms and period_ms is None
-        self._job.later.append(lambda: handler(work(), None))
+        self._job.scheduled.append(lambda: handler(work(), None))
 
     # Reader context methods and shared methods.
 
@@ -79,7 +79,7 @@ class Job:
     def __init__(self, source, parallelism, restored=None):
         self.source = source
         self.parallelism = parallelism
-        self.to_readers, self.to_enumerator, self.later = deque(), deque(), deque()
+        self.to_readers, self.to_enumerator, self.scheduled = deque(), deque(), deque()
         self.records = []
         state, splits = restored or (None, [])
         self.enumerator = source.create_enumerator(Wire(self), state)
@@ -98,8 +98,8 @@ class Job:
             if len(self.ended) == self.parallelism:
                 return True
             index = step % self.parallelism
-            if self.later:
-                self.later.popleft()()
+            if self.scheduled:
+                self.scheduled.popleft()()
             elif self.to_enumerator:
                 self.to_enumerator.popleft()()
             elif self.to_readers:
@@ -129,8 +129,8 @@ class Job:
         state = self.enumerator.snapshot_state(1)
         while self.to_readers:
             self._deliver()
-        splits = [one for reader in self.readers for one in reader.snapshot_state(1)]
-        return state, [self.source.serialize_splits([one]) for one in splits]
+        splits = [split for reader in self.readers for split in reader.snapshot_state(1)]
+        return state, [self.source.serialize_splits([split]) for split in splits]
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
@@ -154,9 +154,9 @@ def test_restore_from_any_checkpoint_emits_each_record_exactly_once(tmp_path, pa
         assert restored.run(1_000)
         job.close()
         restored.close()
-        found = job.records + restored.records
-        assert sorted(found) == expected
-        order = [record[0] for record in found]
+        all_records = job.records + restored.records
+        assert sorted(all_records) == expected
+        order = [record[0] for record in all_records]
         assert order == sorted(order), (
             "a source must not start before the previous source has finished"
         )

@@ -35,8 +35,8 @@ def test_redis_command_description_rejects_invalid_arguments(
 def test_pool_config_requires_a_host_and_omits_the_password_from_its_repr() -> None:
     with pytest.raises(ConfigurationError, match="requires a host"):
         FlinkJedisPoolConfig.Builder().build()
-    made = FlinkJedisPoolConfig.Builder().set_host("a").set_password("hush").build()
-    assert "hush" not in repr(made)
+    config = FlinkJedisPoolConfig.Builder().set_host("a").set_password("hush").build()
+    assert "hush" not in repr(config)
 
 
 class Nothing(RedisMapper):

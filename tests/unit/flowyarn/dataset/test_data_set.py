@@ -34,10 +34,10 @@ def test_environment_uses_batch_mode(env):
 
 
 def test_group_by_creates_keyed_operators(data):
-    made = step(data.group_by(0).sum(1))
-    assert isinstance(made.spec, AggregateSpec)
-    assert made.keys == (FieldKey((0,)),)
-    assert made.parallelism is None
+    transformation = step(data.group_by(0).sum(1))
+    assert isinstance(transformation.spec, AggregateSpec)
+    assert transformation.keys == (FieldKey((0,)),)
+    assert transformation.parallelism is None
     assert step(data.group_by("a", "b").reduce(max)).keys == (FieldKey(("a", "b")),)
     assert isinstance(step(data.group_by(len).reduce_group(list)).spec, KeyedProcessSpec)
 

@@ -28,14 +28,20 @@ def spec_of(stream) -> AsyncWaitSpec:
 def test_ordered_wait_and_unordered_wait_pass_their_arguments_to_the_async_operator(env) -> None:
     numbers = env.from_collection([1])
     function = Twice()
-    made = spec_of(AsyncDataStream.unordered_wait(numbers, function, Time.seconds(5)))
-    assert made == AsyncWaitSpec(function=function, timeout_ms=5000, capacity=100, ordered=False)
-    made = spec_of(AsyncDataStream.ordered_wait(numbers, function, 5, 2))
-    assert made == AsyncWaitSpec(function=function, timeout_ms=5, capacity=2, ordered=True)
-    made = spec_of(AsyncDataStream.unordered_wait_with_retry(numbers, function, 5, RETRY))
-    assert (made.ordered, made.retry_strategy) == (False, RETRY)
-    made = spec_of(AsyncDataStream.ordered_wait_with_retry(numbers, function, 5, RETRY, 7))
-    assert (made.ordered, made.retry_strategy, made.capacity) == (True, RETRY, 7)
+    operator_spec = spec_of(AsyncDataStream.unordered_wait(numbers, function, Time.seconds(5)))
+    assert operator_spec == AsyncWaitSpec(
+        function=function, timeout_ms=5000, capacity=100, ordered=False
+    )
+    operator_spec = spec_of(AsyncDataStream.ordered_wait(numbers, function, 5, 2))
+    assert operator_spec == AsyncWaitSpec(function=function, timeout_ms=5, capacity=2, ordered=True)
+    operator_spec = spec_of(AsyncDataStream.unordered_wait_with_retry(numbers, function, 5, RETRY))
+    assert (operator_spec.ordered, operator_spec.retry_strategy) == (False, RETRY)
+    operator_spec = spec_of(AsyncDataStream.ordered_wait_with_retry(numbers, function, 5, RETRY, 7))
+    assert (operator_spec.ordered, operator_spec.retry_strategy, operator_spec.capacity) == (
+        True,
+        RETRY,
+        7,
+    )
 
 
 def test_output_type_is_declared_or_inferred_from_hint(env) -> None:

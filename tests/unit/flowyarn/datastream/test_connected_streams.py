@@ -84,9 +84,9 @@ def spec(stream):
 
 def test_functions_on_non_keyed_connected_streams_create_two_input_operators(two):
     function = Map()
-    made = two.map(function, Types.INT())._transformation
-    assert made.spec == specs.CoMapSpec(function=function)
-    assert (len(made.inputs), made.keys) == (2, (None, None))
+    transformation = two.map(function, Types.INT())._transformation
+    assert transformation.spec == specs.CoMapSpec(function=function)
+    assert (len(transformation.inputs), transformation.keys) == (2, (None, None))
     assert isinstance(spec(two.map(Opened())), specs.CoMapSpec)
     assert isinstance(spec(two.flat_map(FlatMap())), specs.CoFlatMapSpec)
     process = Process()
@@ -98,9 +98,9 @@ def test_functions_on_non_keyed_connected_streams_create_two_input_operators(two
 def test_functions_on_keyed_connected_streams_create_keyed_two_input_operators(two):
     keyed = two.key_by(abs, len)
     process = Keyed()
-    made = keyed.process(process)._transformation
-    assert made.spec == specs.CoProcessSpec(function=process, keyed=True)
-    assert made.keys == (abs, len)
+    transformation = keyed.process(process)._transformation
+    assert transformation.spec == specs.CoProcessSpec(function=process, keyed=True)
+    assert transformation.keys == (abs, len)
     assert isinstance(spec(keyed.map(Map())), specs.CoMapSpec)
 
 
@@ -116,8 +116,10 @@ def test_keyed_co_map_function_with_an_open_method_is_wrapped_in_a_process_funct
 def test_broadcast_process_function_must_be_keyed_exactly_when_the_stream_is_keyed(env):
     stream, rules = env.from_collection([1]), env.from_collection([2]).broadcast(RULES)
     function = Broadcast()
-    made = spec(stream.connect(rules).process(function))
-    assert made == specs.BroadcastProcessSpec(function=function, state_descriptors=(RULES,))
+    operator_spec = spec(stream.connect(rules).process(function))
+    assert operator_spec == specs.BroadcastProcessSpec(
+        function=function, state_descriptors=(RULES,)
+    )
     keyed = stream.key_by(abs).connect(rules).process(KeyedBroadcast())
     assert spec(keyed).keyed is True
     assert keyed._transformation.keys == (abs, None)

@@ -21,7 +21,7 @@ def test_get_context_defaults_to_a_cached_context_in_attached_mode():
 
 
 def test_context_is_read_from_environment_variable(monkeypatch):
-    given = ContextEnvironment(
+    context = ContextEnvironment(
         target="remote",
         parallelism=3,
         configuration={"a": "b"},
@@ -29,8 +29,8 @@ def test_context_is_read_from_environment_variable(monkeypatch):
         python_archives=(("a.zip", None),),
         python_requirements=("r.txt", "cache"),
     )
-    monkeypatch.setenv(CONTEXT_VARIABLE, given.to_json())
-    assert get_context() == given
+    monkeypatch.setenv(CONTEXT_VARIABLE, context.to_json())
+    assert get_context() == context
 
 
 @pytest.mark.parametrize("text", ["{", '{"no_such_field": 1}', "3"])

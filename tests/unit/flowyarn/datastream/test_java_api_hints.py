@@ -45,10 +45,10 @@ def stream():
     ],
 )
 def test_missing_java_attribute_error_suggests_python_equivalent(cls, name, words):
-    known = type("Known", (cls,), {"__abstractmethods__": frozenset()})
-    known.__abstractmethods__ = frozenset()
+    subclass = type("Known", (cls,), {"__abstractmethods__": frozenset()})
+    subclass.__abstractmethods__ = frozenset()
     with pytest.raises(AttributeError) as caught:
-        getattr(known(), name)
+        getattr(subclass(), name)
     assert str(caught.value).startswith(
         f"{name}() does not exist in the Python API: "
     ) and words in str(caught.value)

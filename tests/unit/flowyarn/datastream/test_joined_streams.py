@@ -20,12 +20,14 @@ def stream(env):
 
 def test_window_join_passes_its_key_lateness_and_output_type_to_the_operator(stream):
     join = stream.join(stream).where(0).equal_to(lambda value: value[1]).window(SECOND)
-    made = join.allowed_lateness(Time.seconds(2)).apply(lambda a, b: a, Types.INT())._transformation
-    assert isinstance(made.spec, WindowJoinSpec)
-    assert made.spec.co_group is False
-    assert made.spec.allowed_lateness_ms == 2000
-    assert made.keys[0] == FieldKey((0,))
-    assert made.output_type == Types.INT()
+    transformation = (
+        join.allowed_lateness(Time.seconds(2)).apply(lambda a, b: a, Types.INT())._transformation
+    )
+    assert isinstance(transformation.spec, WindowJoinSpec)
+    assert transformation.spec.co_group is False
+    assert transformation.spec.allowed_lateness_ms == 2000
+    assert transformation.keys[0] == FieldKey((0,))
+    assert transformation.output_type == Types.INT()
 
 
 def test_co_group_requires_co_group_function(stream):
@@ -38,9 +40,9 @@ def test_co_group_requires_co_group_function(stream):
             return first
 
     group = stream.co_group(stream).where(0).equal_to(0).window(SECOND)
-    made = group.apply(Both())._transformation
-    assert made.spec.co_group is True
-    assert made.name == "Window CoGroup"
+    transformation = group.apply(Both())._transformation
+    assert transformation.spec.co_group is True
+    assert transformation.name == "Window CoGroup"
     with pytest.raises(TypeError, match="CoGroupFunction"):
         group.apply(Pair())
 

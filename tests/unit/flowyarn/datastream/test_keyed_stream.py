@@ -37,10 +37,10 @@ def test_key_by_creates_hash_partitioning(keyed):
 
 @pytest.mark.parametrize("kind", ["sum", "min", "max", "min_by", "max_by"])
 def test_built_in_aggregates_preserve_key_and_type(keyed, kind):
-    made = step(getattr(keyed, kind)("count"))
-    assert made.spec.aggregates == (specs.FieldAggregate(kind=kind, field="count"),)
-    assert made.keys == (FieldKey(("word",)),)
-    assert made.output_type == NAMED
+    transformation = step(getattr(keyed, kind)("count"))
+    assert transformation.spec.aggregates == (specs.FieldAggregate(kind=kind, field="count"),)
+    assert transformation.keys == (FieldKey(("word",)),)
+    assert transformation.output_type == NAMED
 
 
 def test_max_by_can_select_last_record_on_tie(keyed):
@@ -67,8 +67,11 @@ def test_sum_requires_field_position_or_name(keyed, field):
 
 
 def test_aggregate_method_accepts_a_list_of_built_in_aggregations(keyed):
-    made = step(keyed.aggregate([("sum", 1), "count"]))
-    assert [(one.kind, one.field) for one in made.spec.aggregates] == [("sum", 1), ("count", None)]
+    transformation = step(keyed.aggregate([("sum", 1), "count"]))
+    assert [(aggregate.kind, aggregate.field) for aggregate in transformation.spec.aggregates] == [
+        ("sum", 1),
+        ("count", None),
+    ]
     with pytest.raises(ValueError, match="unknown aggregate"):
         keyed.aggregate([("median", 1)])
     with pytest.raises(ValueError, match="at least one"):
@@ -76,9 +79,9 @@ def test_aggregate_method_accepts_a_list_of_built_in_aggregations(keyed):
 
 
 def test_reduce_preserves_input_type(keyed):
-    made = step(keyed.reduce(max))
-    assert made.spec == specs.ReduceSpec(function=max)
-    assert (made.name, made.output_type) == ("Reduce", NAMED)
+    transformation = step(keyed.reduce(max))
+    assert transformation.spec == specs.ReduceSpec(function=max)
+    assert (transformation.name, transformation.output_type) == ("Reduce", NAMED)
 
 
 class TestProcess:
@@ -105,14 +108,14 @@ class TestProcess:
                 return value * 2
 
         for function in (Opened(), abs):
-            made = step(keyed.map(function))
-            assert made.name == "Map"
-            assert made.spec == specs.MapSpec(function=function)
-            assert made.keys == (FieldKey(("word",)),)
+            transformation = step(keyed.map(function))
+            assert transformation.name == "Map"
+            assert transformation.spec == specs.MapSpec(function=function)
+            assert transformation.keys == (FieldKey(("word",)),)
 
     def test_map_flat_map_and_filter_on_a_keyed_stream_create_keyed_operators(self, keyed):
-        for made in (keyed.map(abs), keyed.flat_map(iter), keyed.filter(lambda value: True)):
-            assert step(made).keys == (FieldKey(("word",)),)
+        for mapped in (keyed.map(abs), keyed.flat_map(iter), keyed.filter(lambda value: True)):
+            assert step(mapped).keys == (FieldKey(("word",)),)
         assert step(keyed.print()).keys == ()
 
 
@@ -121,12 +124,12 @@ def test_rich_function_stores_runtime_context_on_open():
         def map(self, value):
             return self.get_runtime_context()
 
-    mine = Mine()
+    function = Mine()
     with pytest.raises(ProgramError, match="no runtime context"):
-        mine.map(1)
+        function.map(1)
     context = object()
-    mine.open(context)
-    assert mine.map(1) is context
+    function.open(context)
+    assert function.map(1) is context
 
 
 @pytest.mark.parametrize(
@@ -159,8 +162,8 @@ def test_operator_setters_are_rejected_on_a_keyed_stream(keyed, method, argument
 
 
 def test_second_key_by_repartitions_original_stream(keyed):
-    again = keyed.key_by(1)
-    assert again._transformation.inputs == keyed._transformation.inputs
+    rekeyed = keyed.key_by(1)
+    assert rekeyed._transformation.inputs == keyed._transformation.inputs
 
 
 def test_execute_and_collect_returns_keys_with_records(keyed, executor):
@@ -175,11 +178,17 @@ class TestIntervalJoin:
     def test_interval_join_stores_bounds_and_late_data_tag(self, keyed):
         join = keyed.interval_join(keyed).between(Time.seconds(-1), 500).upper_bound_exclusive()
         join.side_output_left_late_data(OutputTag("late"))
-        made = step(join.process(lambda left, right: left, Types.INT()))
-        assert (made.spec.lower_ms, made.spec.upper_ms) == (-1000, 500)
-        assert (made.spec.lower_inclusive, made.spec.upper_inclusive) == (True, False)
-        assert (made.spec.left_late_tag, made.spec.right_late_tag) == ("late", None)
-        assert len(made.keys) == len(made.inputs) == 2
+        transformation = step(join.process(lambda left, right: left, Types.INT()))
+        assert (transformation.spec.lower_ms, transformation.spec.upper_ms) == (-1000, 500)
+        assert (transformation.spec.lower_inclusive, transformation.spec.upper_inclusive) == (
+            True,
+            False,
+        )
+        assert (transformation.spec.left_late_tag, transformation.spec.right_late_tag) == (
+            "late",
+            None,
+        )
+        assert len(transformation.keys) == len(transformation.inputs) == 2
 
     def test_interval_join_rejects_invalid_arguments(self, keyed):
         join = keyed.interval_join(keyed)

@@ -29,11 +29,11 @@ def test_progress_text_summarizes_job_in_one_line():
 
 class Job:
     def __init__(self, *answers):
-        self.asked = threading.Semaphore(0)
+        self.polls = threading.Semaphore(0)
         self._answers = iter(answers)
 
     def progress(self):
-        self.asked.release()
+        self.polls.release()
         answer = next(self._answers, None)
         if answer is None:
             raise ClusterError("gone")
@@ -52,7 +52,7 @@ def test_progress_line_is_redrawn_in_place_and_erased_on_close(monkeypatch):
     job, terminal = Job(at(1000), at(2000)), Terminal()
     line = ProgressLine(job, terminal, width=20)
     for _ in range(3):
-        assert job.asked.acquire(timeout=DEADLINE_S)
+        assert job.polls.acquire(timeout=DEADLINE_S)
     line.close()
     wipe = "\r\033[K"
     assert terminal.getvalue() == f"{wipe}{'RUNNING  0/0 tasks  '[:19]}" * 2 + wipe
@@ -65,7 +65,7 @@ def test_progress_line_is_erased_before_job_output_is_printed_to_the_same_termin
     monkeypatch.setattr(sys, "stdout", terminal)
     job = Job(at(1000))
     line = ProgressLine(job, terminal, width=80)
-    assert job.asked.acquire(timeout=DEADLINE_S)
+    assert job.polls.acquire(timeout=DEADLINE_S)
     while "RUNNING" not in terminal.getvalue():
         pass
     print("result")
@@ -81,7 +81,7 @@ def test_reason_why_the_job_is_waiting_is_printed_in_full_on_its_own_line(monkey
     job, terminal = Job(waiting, waiting), Terminal()
     line = ProgressLine(job, terminal, width=20)
     for _ in range(3):
-        assert job.asked.acquire(timeout=DEADLINE_S)
+        assert job.polls.acquire(timeout=DEADLINE_S)
     line.close()
     assert terminal.getvalue().count("waiting: no slots; start some\n") == 1
 
@@ -93,7 +93,7 @@ def test_non_terminal_output_shows_only_the_reason_why_the_job_is_waiting(monkey
     job, out = Job(at(0), waiting, waiting), io.StringIO()
     line = ProgressLine(job, out)
     for _ in range(4):
-        assert job.asked.acquire(timeout=DEADLINE_S)
+        assert job.polls.acquire(timeout=DEADLINE_S)
     line.close()
     assert out.getvalue() == "waiting: no slots\n"
 
@@ -111,7 +111,7 @@ def printed_lines(monkeypatch, *answers):
     job, out = Job(*answers), io.StringIO()
     line = ProgressLine(job, out)
     for _ in range(len(answers) + 1):
-        assert job.asked.acquire(timeout=DEADLINE_S)
+        assert job.polls.acquire(timeout=DEADLINE_S)
     line.close()
     return out.getvalue().splitlines()
 
@@ -153,9 +153,9 @@ def test_restart_is_printed_only_after_the_restored_checkpoint_is_known(monkeypa
 def test_failure_is_printed_immediately_if_restart_waits_for_slots(monkeypatch):
     under_way = restarted(2, ("a", 6), ("b", None))
     waiting = replace(under_way, waiting="asked for 1 slot, 0 free")
-    later = replace(waiting, waiting="asked for 1 slot, 0 free; start some")
+    still_waiting = replace(waiting, waiting="asked for 1 slot, 0 free; start some")
     assert printed_lines(
-        monkeypatch, restarted(1, ("a", 6)), under_way, waiting, waiting, later
+        monkeypatch, restarted(1, ("a", 6)), under_way, waiting, waiting, still_waiting
     ) == [
         "restarted from checkpoint 6 (1st time): a",
         "will restart when enough slots are available: b",
@@ -195,12 +195,12 @@ def test_unreachable_job_manager_is_reported_once(monkeypatch):
 
     class Lost(Job):
         def progress(self):
-            self.asked.release()
+            self.polls.release()
             raise ClusterUnreachableError("gone")
 
     job, stream = Lost(), io.StringIO()
     line = ProgressLine(job, stream, width=0)
     for _ in range(20):
-        assert job.asked.acquire(timeout=DEADLINE_S)
+        assert job.polls.acquire(timeout=DEADLINE_S)
     line.close()
     assert stream.getvalue() == "waiting: the JobManager is not responding\n"

@@ -230,4 +230,4 @@ def test_evictors_evict_before_window_function_by_default(evictor, left):
     evictor.evict_after(elements, 3, None, None)
     assert len(elements) == 3
     evictor.evict_before(elements, 3, None, None)
-    assert [one.value for one in elements] == left
+    assert [element.value for element in elements] == left

@@ -12,14 +12,14 @@ from flowyarn.errors import InputError
 
 
 class Context:
-    def __init__(self, wanted=1 << 30, function=None):
+    def __init__(self, count=1 << 30, function=None):
         self.rows = []
         self.enough = threading.Event()
-        self.wanted = wanted
+        self.count = count
 
     def collect_all(self, rows):
         self.rows += rows
-        if len(self.rows) >= self.wanted:
+        if len(self.rows) >= self.count:
             self.enough.set()
 
 
@@ -68,7 +68,7 @@ def test_source_reconnects_after_server_closes_connection(server, monkeypatch):
     monkeypatch.setattr(socket_source, "RETRY_S", 0.001)
     thread = serve(server, [b"a\n"], [b"b\n"])
     function = SocketTextStreamFunction("127.0.0.1", server.getsockname()[1], "\n", -1)
-    ctx = Context(wanted=2)
+    ctx = Context(count=2)
     runner = threading.Thread(target=run, args=(function, ctx))
     runner.start()
     assert ctx.enough.wait(DEADLINE_S)
@@ -81,7 +81,7 @@ def test_source_reconnects_after_server_closes_connection(server, monkeypatch):
 
 
 def test_connection_reset_raises_input_error(server):
-    ctx = Context(wanted=1)
+    ctx = Context(count=1)
 
     def serve():
         connection, _ = server.accept()

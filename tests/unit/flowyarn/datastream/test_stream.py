@@ -67,11 +67,11 @@ def step(stream) -> OperatorTransformation:
 def test_each_operator_method_creates_a_transformation_holding_the_user_function(
     stream, method, function, spec, name
 ):
-    made = step(getattr(stream, method)(function))
-    assert isinstance(made.spec, spec)
-    assert made.spec.function is function
-    assert made.name == name
-    assert made.inputs == (stream._transformation,)
+    transformation = step(getattr(stream, method)(function))
+    assert isinstance(transformation.spec, spec)
+    assert transformation.spec.function is function
+    assert transformation.name == name
+    assert transformation.inputs == (stream._transformation,)
 
 
 def test_map_and_process_methods_reject_a_function_of_the_wrong_type(stream):
@@ -137,21 +137,21 @@ def test_duck_typed_function_object_is_accepted(stream):
 
 class TestTypes:
     def test_transformation_records_that_its_output_type_was_given_explicitly(self, stream):
-        made = step(stream.map(len, Types.INT()))
-        assert (made.output_type, made.declared) == (Types.INT(), True)
+        transformation = step(stream.map(len, Types.INT()))
+        assert (transformation.output_type, transformation.declared) == (Types.INT(), True)
 
     def test_output_type_given_as_a_list_of_types_becomes_a_row_type(self, stream):
-        made = step(stream.map(len, [Types.INT(), Types.STRING()]))
-        assert made.output_type == Types.ROW([Types.INT(), Types.STRING()])
+        transformation = step(stream.map(len, [Types.INT(), Types.STRING()]))
+        assert transformation.output_type == Types.ROW([Types.INT(), Types.STRING()])
 
     def test_output_type_is_inferred_from_type_hint(self, stream):
-        made = step(stream.map(Double()))
-        assert (made.output_type, made.declared) == (Types.LONG(), False)
+        transformation = step(stream.map(Double()))
+        assert (transformation.output_type, transformation.declared) == (Types.LONG(), False)
 
     def test_unknown_output_type_defaults_to_pickle(self, stream):
-        made = stream.map(lambda value: value)
-        assert step(made).output_type is None
-        assert made.get_type() == Types.PICKLED_BYTE_ARRAY()
+        mapped = stream.map(lambda value: value)
+        assert step(mapped).output_type is None
+        assert mapped.get_type() == Types.PICKLED_BYTE_ARRAY()
 
     def test_filter_repartitioning_and_union_preserve_the_record_type(self, stream):
         assert stream.filter(lambda value: True).get_type() == PAIR
@@ -177,19 +177,19 @@ class TestPartitioning:
         ],
     )
     def test_each_partitioning_method_selects_the_matching_partitioner(self, stream, method, kind):
-        made = getattr(stream, method)()._transformation
-        assert isinstance(made, PartitionTransformation)
-        assert made.partitioner.kind is kind
+        transformation = getattr(stream, method)()._transformation
+        assert isinstance(transformation, PartitionTransformation)
+        assert transformation.partitioner.kind is kind
 
     def test_partition_custom_uses_partitioner_and_key(self, stream):
         class Mine(Partitioner):
             def partition(self, key, num_partitions):
                 return key % num_partitions
 
-        made = stream.partition_custom(Mine(), lambda value: value[1])._transformation
-        assert made.partitioner.kind is PartitionerKind.CUSTOM
-        assert made.partitioner.custom(5, 3) == 2
-        assert key_function(made.partitioner.key)(("a", 7)) == 7
+        transformation = stream.partition_custom(Mine(), lambda value: value[1])._transformation
+        assert transformation.partitioner.kind is PartitionerKind.CUSTOM
+        assert transformation.partitioner.custom(5, 3) == 2
+        assert key_function(transformation.partitioner.key)(("a", 7)) == 7
         assert stream.partition_custom(max, 1)._transformation.partitioner.key == FieldKey((1,))
         with pytest.raises(TypeError, match="partitioner"):
             stream.partition_custom("mine", 1)
@@ -217,25 +217,30 @@ class TestKeys:
         keyed = stream.key_by(lambda value: value[1] + 1, key_type=Types.INT())
         assert keyed._key(("a", 1)) == 2
         assert keyed._key_type == Types.INT()
-        again = keyed.key_by(lambda value: value[0], key_type_info=Types.LONG())
-        assert again._key_type == Types.LONG()
+        rekeyed = keyed.key_by(lambda value: value[0], key_type_info=Types.LONG())
+        assert rekeyed._key_type == Types.LONG()
 
     @pytest.mark.parametrize(
-        ("records", "function", "field", "known"),
+        ("records", "function", "field", "is_field_key"),
         [
-            (Types.TUPLE([Types.STRING(), Types.INT()]), lambda one: one[1], 1, True),
-            (Types.ROW_NAMED(["id"], [Types.STRING()]), lambda one: one["id"], "id", True),
-            (Types.ROW_NAMED(["id"], [Types.STRING()]), lambda one: one["name"], "name", False),
-            (Types.ROW([Types.STRING()]), lambda one: one[1], 1, False),
-            (Types.STRING(), lambda one: one[0], 0, False),
-            (Types.PICKLED_BYTE_ARRAY(), lambda one: one[0], 0, False),
+            (Types.TUPLE([Types.STRING(), Types.INT()]), lambda record: record[1], 1, True),
+            (Types.ROW_NAMED(["id"], [Types.STRING()]), lambda record: record["id"], "id", True),
+            (
+                Types.ROW_NAMED(["id"], [Types.STRING()]),
+                lambda record: record["name"],
+                "name",
+                False,
+            ),
+            (Types.ROW([Types.STRING()]), lambda record: record[1], 1, False),
+            (Types.STRING(), lambda record: record[0], 0, False),
+            (Types.PICKLED_BYTE_ARRAY(), lambda record: record[0], 0, False),
         ],
     )
     def test_key_by_replaces_a_lambda_that_reads_a_declared_field_with_a_field_reference(
-        self, stream, records, function, field, known
+        self, stream, records, function, field, is_field_key
     ):
-        key = stream.map(lambda one: one, output_type=records).key_by(function)._key
-        assert key == (FieldKey((field,)) if known else FieldSelector(function, field))
+        key = stream.map(lambda record: record, output_type=records).key_by(function)._key
+        assert key == (FieldKey((field,)) if is_field_key else FieldSelector(function, field))
 
     def test_key_selector_with_an_open_method_is_rejected(self, stream):
         class Opened(KeySelector):
@@ -256,12 +261,21 @@ class TestKeys:
 
 class TestSettings:
     def test_name_uid_parallelism_and_other_setters_configure_the_transformation(self, stream):
-        made = stream.map(len).name("n").uid("u").set_parallelism(3).set_max_parallelism(8)
-        made.set_description("d").slot_sharing_group("g").set_buffer_timeout(5)
-        one = step(made)
-        assert (one.name, one.uid, one.parallelism, one.max_parallelism) == ("n", "u", 3, 8)
-        assert (one.description, one.slot_sharing_group, one.buffer_timeout_ms) == ("d", "g", 5)
-        assert made.get_name() == "n"
+        mapped = stream.map(len).name("n").uid("u").set_parallelism(3).set_max_parallelism(8)
+        mapped.set_description("d").slot_sharing_group("g").set_buffer_timeout(5)
+        transformation = step(mapped)
+        assert (
+            transformation.name,
+            transformation.uid,
+            transformation.parallelism,
+            transformation.max_parallelism,
+        ) == ("n", "u", 3, 8)
+        assert (
+            transformation.description,
+            transformation.slot_sharing_group,
+            transformation.buffer_timeout_ms,
+        ) == ("d", "g", 5)
+        assert mapped.get_name() == "n"
 
     def test_chaining_methods_set_chaining_strategy(self, stream):
         assert step(stream.map(len)).chaining is ChainingStrategy.ALWAYS
@@ -269,8 +283,8 @@ class TestSettings:
         assert step(stream.map(len).disable_chaining()).chaining is ChainingStrategy.NEVER
 
     def test_slot_sharing_group_accepts_group_object(self, stream):
-        made = stream.map(len).slot_sharing_group(SlotSharingGroup.builder("mine").build())
-        assert step(made).slot_sharing_group == "mine"
+        mapped = stream.map(len).slot_sharing_group(SlotSharingGroup.builder("mine").build())
+        assert step(mapped).slot_sharing_group == "mine"
 
     @pytest.mark.parametrize("wrong", [0, -1])
     def test_parallelism_below_one_is_rejected(self, stream, wrong):
@@ -293,14 +307,14 @@ class TestSettings:
             stream.set_parallelism(2)
 
     def test_force_non_parallel_fixes_parallelism_at_one(self, stream):
-        made = stream.map(len).force_non_parallel()
-        assert (step(made).parallelism, step(made).max_parallelism) == (1, 1)
+        mapped = stream.map(len).force_non_parallel()
+        assert (step(mapped).parallelism, step(mapped).max_parallelism) == (1, 1)
         with pytest.raises(ValueError, match="non-parallel"):
-            made.set_max_parallelism(4)
+            mapped.set_max_parallelism(4)
 
     def test_uid_hash_is_validated_and_lowercased(self, stream):
-        made = stream.map(len).set_uid_hash("AB" * 16)
-        assert step(made).uid_hash == "ab" * 16
+        mapped = stream.map(len).set_uid_hash("AB" * 16)
+        assert step(mapped).uid_hash == "ab" * 16
         with pytest.raises(ValueError, match="32 hex digits"):
             stream.set_uid_hash("xyz")
 
@@ -312,10 +326,10 @@ class TestSettings:
 class TestSeveralStreams:
     def test_union_combines_all_inputs(self, env, stream):
         other = env.from_collection([1])
-        made = stream.union(other, other)._transformation
-        assert isinstance(made, UnionTransformation)
-        assert len(made.inputs) == 3
-        assert made.output_type is None
+        transformation = stream.union(other, other)._transformation
+        assert isinstance(transformation, UnionTransformation)
+        assert len(transformation.inputs) == 3
+        assert transformation.output_type is None
 
     def test_union_rejects_stream_of_other_environment(self, stream, context):
         from flowyarn.datastream import StreamExecutionEnvironment
@@ -326,9 +340,13 @@ class TestSeveralStreams:
 
     def test_side_output_has_type_of_tag(self, stream):
         side = stream.process(Pass()).get_side_output(OutputTag("late", Types.INT()))
-        made = side._transformation
-        assert isinstance(made, SideOutputTransformation)
-        assert (made.tag, made.output_type, made.declared) == ("late", Types.INT(), True)
+        transformation = side._transformation
+        assert isinstance(transformation, SideOutputTransformation)
+        assert (transformation.tag, transformation.output_type, transformation.declared) == (
+            "late",
+            Types.INT(),
+            True,
+        )
         with pytest.raises(TypeError, match="OutputTag"):
             stream.get_side_output("late")
 
@@ -339,8 +357,8 @@ class TestSeveralStreams:
         both = step(split.select("high", "low"))
         assert isinstance(both.spec, specs.FilterSpec)
         assert [both.spec.function(("a", n)) for n in (1, 2)] == [True, True]
-        one = step(split.select("high", "other"))
-        assert [one.spec.function(("a", n)) for n in (1, 2)] == [False, True]
+        transformation = step(split.select("high", "other"))
+        assert [transformation.spec.function(("a", n)) for n in (1, 2)] == [False, True]
 
     def test_broadcast_accepts_only_map_state_descriptors(self, stream):
         rules = MapStateDescriptor("rules", Types.STRING(), Types.INT())
@@ -352,9 +370,9 @@ class TestSeveralStreams:
 
 class TestProject:
     def test_project_method_keeps_only_the_given_tuple_fields(self, stream):
-        made = stream.project(1)
-        assert step(made).spec == specs.ProjectSpec(fields=(1,))
-        assert made.get_type() == Types.TUPLE([Types.INT()])
+        projected = stream.project(1)
+        assert step(projected).spec == specs.ProjectSpec(fields=(1,))
+        assert projected.get_type() == Types.TUPLE([Types.INT()])
 
     def test_project_method_requires_a_tuple_type_and_valid_field_positions(self, env, stream):
         with pytest.raises(ProgramError, match="only Tuple"):
@@ -378,18 +396,18 @@ class TestSinks:
             def invoke(self, value, context):
                 pass
 
-        mine = Mine()
-        sink = stream.add_sink(mine).name("mine").set_parallelism(2)
-        assert step(sink).spec == specs.LegacySinkSpec(function=mine)
+        function = Mine()
+        sink = stream.add_sink(function).name("mine").set_parallelism(2)
+        assert step(sink).spec == specs.LegacySinkSpec(function=function)
         with pytest.raises(TypeError, match="SinkFunction"):
             stream.add_sink("mine")
         with pytest.raises(TypeError, match="add_sink"):
-            stream.sink_to(mine)
+            stream.sink_to(function)
 
     def test_write_as_text_and_csv_create_file_sinks(self, env, stream, tmp_path):
         stream.write_as_text(str(tmp_path / "t"))
         stream.write_as_csv(str(tmp_path / "c"), field_delimiter=";")
-        text, csv = (one.spec.sink for one in env._transformations)
+        text, csv = (transformation.spec.sink for transformation in env._transformations)
         assert text.path == str(tmp_path / "t")
         assert csv.field_delimiter == ";"
 

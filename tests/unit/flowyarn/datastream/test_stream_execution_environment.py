@@ -109,8 +109,8 @@ class TestMaking:
 
     def test_program_configuration_overrides_client_configuration(self, context):
         context.configuration = {"pipeline.name": "client", "pipeline.max-parallelism": "9"}
-        mine = Configuration().set_string("pipeline.name", "program")
-        env = StreamExecutionEnvironment.get_execution_environment(mine)
+        configuration = Configuration().set_string("pipeline.name", "program")
+        env = StreamExecutionEnvironment.get_execution_environment(configuration)
         assert env.get_configuration().get_string("pipeline.name", None) == "program"
         assert env.get_max_parallelism() == 9
 
@@ -134,7 +134,7 @@ class TestExecute:
         env.get_configuration().set_string("pipeline.name", "configured")
         env.from_collection([1]).print()
         env.execute()
-        names = [one.name for one in executor.pipelines]
+        names = [pipeline.name for pipeline in executor.pipelines]
         assert names == ["Flink Streaming Job", "given", "configured"]
 
     def test_execute_clears_transformations(self, env, executor):
@@ -149,14 +149,14 @@ class TestExecute:
             env.execute()
 
     def test_operator_without_sink_is_executed(self, env, executor):
-        made = env.from_collection([1]).map(abs)
+        mapped = env.from_collection([1]).map(abs)
         env.execute()
-        assert executor.pipelines[0].sinks == [made._transformation]
+        assert executor.pipelines[0].sinks == [mapped._transformation]
 
     def test_only_terminal_operators_are_pipeline_sinks(self, env, executor):
-        made = env.from_collection([1]).map(abs)
-        first = made.print()
-        second = made.key_by(abs).reduce(max)
+        mapped = env.from_collection([1]).map(abs)
+        first = mapped.print()
+        second = mapped.key_by(abs).reduce(max)
         env.execute()
         assert executor.pipelines[0].sinks == [first._transformation, second._transformation]
 
@@ -429,10 +429,14 @@ class TestSources:
         assert stream._transformation.fixed_parallelism is False
 
     def test_add_source_accepts_source_functions(self, env):
-        one = env.add_source(Counter(), "c", Types.INT())._transformation
-        assert isinstance(one.spec, LegacySourceSpec)
-        assert (one.name, one.parallelism, one.fixed_parallelism) == ("c", 1, True)
-        assert (one.output_type, one.declared) == (Types.INT(), True)
+        transformation = env.add_source(Counter(), "c", Types.INT())._transformation
+        assert isinstance(transformation.spec, LegacySourceSpec)
+        assert (
+            transformation.name,
+            transformation.parallelism,
+            transformation.fixed_parallelism,
+        ) == ("c", 1, True)
+        assert (transformation.output_type, transformation.declared) == (Types.INT(), True)
         assert env.add_source(Counters())._transformation.fixed_parallelism is False
         with pytest.raises(TypeError, match="from_source"):
             env.add_source("source")

@@ -56,7 +56,7 @@ def test_sliding_assigner_returns_all_windows_containing_timestamp(timestamp, si
         for start in range(timestamp - timestamp % slide, timestamp - size, -slide)
     ]
     assert windows == everyone
-    assert all(one.start <= timestamp < one.end for one in windows)
+    assert all(window.start <= timestamp < window.end for window in windows)
 
 
 def test_natural_stagger_aligns_windows_to_first_record_arrival():
@@ -133,7 +133,7 @@ def test_count_sliding_assigner_returns_all_windows_containing_record(size, slid
     for number in range(records):
         windows = assigner.assign_windows(None, 0, context)
         expected = [n for n in range(number // slide + 1) if n * slide <= number < n * slide + size]
-        assert sorted(one.id for one in windows) == expected
+        assert sorted(window.id for window in windows) == expected
 
 
 def test_global_assigner_returns_global_window():

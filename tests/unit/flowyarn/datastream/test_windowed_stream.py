@@ -71,12 +71,12 @@ def spec(stream) -> WindowSpec:
 
 
 def test_window_operator_has_a_default_trigger_a_default_name_and_a_default_description(stream):
-    made = stream.key_by(0).window(SECOND).apply(Apply(), Types.STRING())
-    assert spec(made).assigner is SECOND
-    assert isinstance(spec(made).trigger, EventTimeTrigger)
-    assert spec(made).all_windows is False
-    assert made.get_name() == "TumblingEventTimeWindows"
-    text = made._transformation.description
+    applied = stream.key_by(0).window(SECOND).apply(Apply(), Types.STRING())
+    assert spec(applied).assigner is SECOND
+    assert isinstance(spec(applied).trigger, EventTimeTrigger)
+    assert spec(applied).all_windows is False
+    assert applied.get_name() == "TumblingEventTimeWindows"
+    text = applied._transformation.description
     assert text == "Window(TumblingEventTimeWindows(1000, 0), EventTimeTrigger, Apply)"
 
 
@@ -88,10 +88,10 @@ def test_window_stores_trigger_evictor_and_lateness_settings(stream):
         .allowed_lateness(Time.milliseconds(5))
     )
     windowed.side_output_late_data(OutputTag("late")).evictor(CountEvictor.of(1))
-    made = spec(windowed.process(Process()))
-    assert isinstance(made.trigger, CountTrigger)
-    assert (made.allowed_lateness_ms, made.late_tag) == (5, "late")
-    assert made.evictor is not None
+    operator_spec = spec(windowed.process(Process()))
+    assert isinstance(operator_spec.trigger, CountTrigger)
+    assert (operator_spec.allowed_lateness_ms, operator_spec.late_tag) == (5, "late")
+    assert operator_spec.evictor is not None
 
 
 def test_window_reduce_and_aggregate_methods_infer_their_output_type(stream):
@@ -111,13 +111,13 @@ def test_built_in_window_aggregations_store_their_kind_and_field_in_the_operator
     windowed = stream.key_by(0).window(SECOND)
     assert spec(windowed.sum(1)).aggregation == (FieldAggregate(kind="sum", field=1),)
     several = spec(windowed.aggregate([("min", 1), ("count", None)])).aggregation
-    assert [one.kind for one in several] == ["min", "count"]
+    assert [aggregate.kind for aggregate in several] == ["min", "count"]
 
 
 def test_window_all_has_parallelism_one(stream):
-    made = stream.window_all(SECOND).apply(ApplyAll())
-    assert spec(made).all_windows is True
-    assert made._transformation.parallelism == 1
+    applied = stream.window_all(SECOND).apply(ApplyAll())
+    assert spec(applied).all_windows is True
+    assert applied._transformation.parallelism == 1
     with pytest.raises(TypeError, match="AllWindowFunction"):
         stream.window_all(SECOND).apply(Apply())
 

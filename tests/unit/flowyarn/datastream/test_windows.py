@@ -36,10 +36,10 @@ def test_windows_are_disjoint_after_merge(pairs):
     windows = {TimeWindow(start, start + size) for start, size in pairs}
     merged = Merged()
     TimeWindow.merge_windows(windows, merged)
-    gone = set().union(*(group for group, _ in merged.calls)) if merged.calls else set()
-    left = sorted((windows - gone) | {result for _, result in merged.calls})
+    replaced = set().union(*(group for group, _ in merged.calls)) if merged.calls else set()
+    left = sorted((windows - replaced) | {result for _, result in merged.calls})
     assert all(len(group) > 1 for group, _ in merged.calls)
-    assert all(one.end < two.start for one, two in zip(left, left[1:], strict=False))
+    assert all(first.end < second.start for first, second in zip(left, left[1:], strict=False))
 
 
 def test_windows_support_ordering_equality_and_hashing():

@@ -12,12 +12,12 @@ from flowyarn.deployment.archive_store import ArchiveStore
 
 
 def listed(directory: Path) -> list[str]:
-    return sorted(one.name for one in (directory / "envs").iterdir())
+    return sorted(path.name for path in (directory / "envs").iterdir())
 
 
 def test_archive_is_uploaded_only_once(tmp_path: Path) -> None:
-    said: list[str] = []
-    archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", said.append)
+    messages: list[str] = []
+    archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", messages.append)
     (tmp_path / "a").write_bytes(b"contents")
     assert not archives.has("abc", ".zip")
     url = archives.keep("abc", ".zip", tmp_path / "a", "an archive")
@@ -29,7 +29,7 @@ def test_archive_is_uploaded_only_once(tmp_path: Path) -> None:
     assert (tmp_path / "envs/abc.zip").stat().st_mode & 0o777 == 0o600
     for directory in (tmp_path, tmp_path / "envs"):
         assert directory.stat().st_mode & 0o777 == 0o700
-    assert said == []
+    assert messages == []
 
 
 def test_concurrent_upload_keeps_archive_that_finished_first(
@@ -52,7 +52,7 @@ def test_concurrent_upload_keeps_archive_that_finished_first(
 def test_failed_upload_leaves_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", lambda _: None)
 
-    def fail(path: Path, target: str, what: str) -> None:
+    def fail(path: Path, target: str, description: str) -> None:
         Path(target.removeprefix("file://")).write_bytes(b"half")
         raise KeyboardInterrupt
 
@@ -65,11 +65,14 @@ def test_failed_upload_leaves_no_files(tmp_path: Path, monkeypatch: pytest.Monke
 
 def test_upload_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store, "_REPORT_S", -1.0)
-    said: list[str] = []
-    archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", said.append)
+    messages: list[str] = []
+    archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", messages.append)
     (tmp_path / "a").write_bytes(bytes(6 << 20))
     archives.keep("abc", ".tar.gz", tmp_path / "a", "the environment")
-    assert said == ["uploading the environment: 4 of 6 MB", "uploading the environment: 6 of 6 MB"]
+    assert messages == [
+        "uploading the environment: 4 of 6 MB",
+        "uploading the environment: 6 of 6 MB",
+    ]
 
 
 def test_reusing_an_archive_protects_it_from_the_cleanup_of_unused_archives(tmp_path: Path) -> None:

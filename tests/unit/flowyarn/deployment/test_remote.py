@@ -50,9 +50,9 @@ class Listener:
 
 @pytest.fixture
 def listener():
-    found = Listener()
-    set_listener(found)
-    yield found
+    listener = Listener()
+    set_listener(listener)
+    yield listener
     set_listener(None)
 
 

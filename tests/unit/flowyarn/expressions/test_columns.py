@@ -80,12 +80,12 @@ def test_vectorized_operators_match_python_on_all_value_pairs(
                 read_column(pa.array([b], COLUMNS[right][1])),
             ]
             try:
-                [found] = rows_of(evaluate(expression, function, arguments, 1), 1)
+                [actual] = rows_of(evaluate(expression, function, arguments, 1), 1)
             except (NotVectorizable, RowFallbackRequired):
                 seen["refused"] += 1
                 continue
             seen["given"] += 1
-            assert bits(found) == bits(function(a, b)), f"{form} of {a!r} and {b!r}"
+            assert bits(actual) == bits(function(a, b)), f"{form} of {a!r} and {b!r}"
     assert seen["given"] > len(pairs) * 10
 
 
@@ -100,16 +100,16 @@ def test_vectorized_operators_match_python_on_batches(
         pa.array(list(values), COLUMNS[kind][1])
         for values, kind in zip(zip(*pairs, strict=True), kinds, strict=True)
     ]
-    given = 0
+    vectorized = 0
     for form, function in functions.items():
         if form in NO_EXPRESSIONS:
             continue
         arguments = list(map(read_column, columns))
         try:
-            found = evaluate(expression_of(function), function, arguments, len(pairs))
+            actual = evaluate(expression_of(function), function, arguments, len(pairs))
         except (NotVectorizable, RowFallbackRequired):
             continue
-        given += 1
+        vectorized += 1
         expected = [function(a, b) for a, b in pairs]
-        assert list(map(bits, rows_of(found, len(pairs)))) == list(map(bits, expected)), form
-    assert given > 15
+        assert list(map(bits, rows_of(actual, len(pairs)))) == list(map(bits, expected)), form
+    assert vectorized > 15

@@ -50,7 +50,7 @@ a.split('')[0] | len(a.split()) | len(a.split(',')) | len(a.split(' ', 1)) | len
 
 def test_vectorized_string_operations_match_python(tmp_path: Path) -> None:
     forms = [form.strip() for form in TEXT_FORMS if form.strip()]
-    given: Counter[str] = Counter()
+    vectorized: Counter[str] = Counter()
     for form, function in functions_of(tmp_path / "texts.py", forms).items():
         if form == "f'{a!r}'":
             continue
@@ -58,20 +58,20 @@ def test_vectorized_string_operations_match_python(tmp_path: Path) -> None:
         for text in STRINGS:
             arguments = [pa.array([text]), pa.array([text])]
             try:
-                [found] = rows_of(evaluate(expression, function, arguments, 1), 1)
+                [actual] = rows_of(evaluate(expression, function, arguments, 1), 1)
             except (NotVectorizable, RowFallbackRequired):
                 continue
-            given[form] += 1
-            assert bits(found) == bits(function(text, text)), f"{form} of {text!r}"
-        if given[form]:
+            vectorized[form] += 1
+            assert bits(actual) == bits(function(text, text)), f"{form} of {text!r}"
+        if vectorized[form]:
             whole = [text for text in STRINGS if text.isascii() and text.count(",") == 1]
             column = pa.array(whole)
             with suppress(RowFallbackRequired):
-                found = rows_of(
+                actual = rows_of(
                     evaluate(expression, function, [column, column], len(whole)), len(whole)
                 )
-                assert found == [function(text, text) for text in whole], form
-    assert {form for form in forms if not given[form]} == {
+                assert actual == [function(text, text) for text in whole], form
+    assert {form for form in forms if not vectorized[form]} == {
         "f'{a!r}'",
         "a.replace('', '-')",
         "a.split('')[0]",
@@ -129,7 +129,7 @@ def listed(line):
 def nested(line):
     return [a + b for a in line.split(",") for b in a.split() if a != b or len(a) > 1]
 
-def one(line):
+def whole_line(line):
     return [line]
 
 def plain(line):
@@ -147,7 +147,7 @@ def test_vectorized_multi_statement_functions_match_python(tmp_path: Path) -> No
     assert spec is not None and spec.loader is not None
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
-    given: Counter[str] = Counter()
+    vectorized: Counter[str] = Counter()
     for name, function in vars(module).items():
         if name.startswith("__"):
             continue
@@ -159,14 +159,14 @@ def test_vectorized_multi_statement_functions_match_python(tmp_path: Path) -> No
                     records = evaluation.records(expression.result)
                     count = int(records.offsets[-1])
                     items = rows_of(records.items, count) if count else []
-                    found = [items[a:b] for a, b in itertools.pairwise(records.offsets)]
+                    actual = [items[a:b] for a, b in itertools.pairwise(records.offsets)]
                 else:
-                    found = rows_of(evaluation.value(expression.result), len(lines))
+                    actual = rows_of(evaluation.value(expression.result), len(lines))
             except RowFallbackRequired:
                 continue
-            given[name] += 1
+            vectorized[name] += 1
             expected = [function(line) for line in lines]
             if expression.is_many:
-                expected = [list(one or ()) for one in expected]
-            assert found == expected, name
-    assert len(given) == 11, given
+                expected = [list(value or ()) for value in expected]
+            assert actual == expected, name
+    assert len(vectorized) == 11, vectorized

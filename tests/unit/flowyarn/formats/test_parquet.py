@@ -186,10 +186,10 @@ def test_reader_skips_unused_columns(tmp_path, monkeypatch):
     """Skipped columns are filled with None, and a wrongly declared type still raises an error."""
     path = tmp_path / "a.parquet"
     pq.write_table(pa.table({"id": ["a", "b"], "temp": [1.0, 2.0], "more": [3, 2**40]}), path)
-    asked = []
+    requested = []
     batches = ParquetReader.batches
     monkeypatch.setattr(
-        ParquetReader, "batches", lambda *given: asked.append(given[-1]) or batches(*given)
+        ParquetReader, "batches", lambda *args: requested.append(args[-1]) or batches(*args)
     )
 
     def read(looked_at, kind=None):
@@ -202,6 +202,6 @@ def test_reader_skips_unused_columns(tmp_path, monkeypatch):
     assert read(None) == read(frozenset({-1})) == whole
     assert read(frozenset({"temp", 2}))[1] == Row(id=None, temp=2.0, more=2**40)
     assert len(read(frozenset())) == 2
-    assert asked == [["id", "temp", "more"]] * 2 + [["temp", "more"], []]
+    assert requested == [["id", "temp", "more"]] * 2 + [["temp", "more"], []]
     with pytest.raises(InputError, match="cannot read column .* as type"):
         read(frozenset({"temp"}), Types.INT())

@@ -60,11 +60,13 @@ def test_hdfs_client_errors_become_flowyarn_errors_without_java_stack_traces(
 
 
 def test_permission_error_hints_at_missing_home_directory() -> None:
-    said = (
+    template = (
         'RPCError("org.apache.hadoop.security.AccessControlException", "Permission denied: '
         'user=a, access=WRITE, inode=\\"{}\\":root:supergroup:drwxr-xr-x\\n\\tat org.x")'
     )
-    home, other = (translated(RuntimeError(said.format(one)), "x") for one in ("/user", "/data"))
+    home, other = (
+        translated(RuntimeError(template.format(path)), "x") for path in ("/user", "/data")
+    )
     assert home.detail == (
         'Permission denied: user=a, access=WRITE, inode="/user":root:supergroup:drwxr-xr-x'
     )
@@ -100,12 +102,12 @@ def test_atomic_write_replaces_the_file_and_leaves_no_temporary_file(tmp_path: P
     local = filesystem(f"file://{tmp_path}")
     write_atomically(local, str(tmp_path / "f"), b"one")
     write_atomically(local, str(tmp_path / "f"), b"two")
-    assert [one.name for one in tmp_path.iterdir()] == ["f"]
+    assert [path.name for path in tmp_path.iterdir()] == ["f"]
     assert (tmp_path / "f").read_bytes() == b"two"
 
 
 @pytest.mark.parametrize(
-    "said",
+    "message",
     [
         'GSSAPIError(589824, 39756033, "No credentials were supplied")',
         "No valid SASL mechanism found",
@@ -114,18 +116,18 @@ def test_atomic_write_replaces_the_file_and_leaves_no_temporary_file(tmp_path: P
     ],
 )
 def test_authentication_error_reports_whether_a_kerberos_ticket_or_a_token_is_missing(
-    said: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    message: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/none")
     monkeypatch.delenv(FILE_VARIABLE, raising=False)
-    client = translated(RuntimeError(said), "hdfs://h/x")
+    client = translated(RuntimeError(message), "hdfs://h/x")
     assert isinstance(client, AuthenticationError) and "no Kerberos ticket" in client.message
     monkeypatch.setenv(FILE_VARIABLE, "a file of tokens")
-    container = translated(RuntimeError(said), "hdfs://h/x")
+    container = translated(RuntimeError(message), "hdfs://h/x")
     assert isinstance(container, AuthenticationError) and "token for HDFS" in container.message
     assert container.suppresses_restarts and "login.keytab" in (container.hint or "")
     monkeypatch.setenv(RENEWED_VARIABLE, "1")
-    renewed = translated(RuntimeError(said), "hdfs://h/x")
+    renewed = translated(RuntimeError(message), "hdfs://h/x")
     assert isinstance(renewed, AuthenticationError) and "token for HDFS" in renewed.message
     assert not renewed.suppresses_restarts and "login.keytab" not in (renewed.hint or "")
 
@@ -133,7 +135,7 @@ def test_authentication_error_reports_whether_a_kerberos_ticket_or_a_token_is_mi
 def test_operation_is_retried_until_a_timeout_while_hdfs_is_in_safe_mode(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    said = 'RPCError("org.apache.hadoop.hdfs.server.namenode.SafeModeException", "Cannot")'
+    message = 'RPCError("org.apache.hadoop.hdfs.server.namenode.SafeModeException", "Cannot")'
     tries: list[str] = []
     pauses: list[float] = []
 
@@ -144,7 +146,7 @@ def test_operation_is_retried_until_a_timeout_while_hdfs_is_in_safe_mode(
         def mkdir(self, path: str) -> str:
             tries.append(path)
             if len(tries) < 3 or path == "/never":
-                raise RuntimeError(said)
+                raise RuntimeError(message)
             return path
 
     monkeypatch.setattr(time, "sleep", pauses.append)

@@ -18,7 +18,7 @@ def test_bounded_copy_of_a_continuous_file_source_ignores_files_added_later(tmp_
     ends: dict[str, Any] = {}
     first = endless.bounded_replay(ends)
     (tmp_path / "b").write_text("3\n")
-    for again in (first, endless.bounded_replay(ends)):
-        assert again.boundedness is Boundedness.BOUNDED
-        check_source(again, ["1", "2"])
+    for replay in (first, endless.bounded_replay(ends)):
+        assert replay.boundedness is Boundedness.BOUNDED
+        check_source(replay, ["1", "2"])
     check_source(endless.bounded_replay({}), ["1", "2", "3"])

@@ -35,7 +35,7 @@ def test_relative_path_is_looked_up_in_the_task_directory_before_the_program_dir
     monkeypatch.chdir(tmp_path / "program")
     sources = [builder(name).build() for name in ("both", "programs")]
 
-    def found():
+    def assigned_names():
         contexts = []
         for source in sources:
             driver = drive(source)
@@ -45,9 +45,9 @@ def test_relative_path_is_looked_up_in_the_task_directory_before_the_program_dir
         return [context.assigned[0][1].path for context in contexts]
 
     programs = [f"{tmp_path}/program/both", f"{tmp_path}/program/programs"]
-    assert found() == programs
+    assert assigned_names() == programs
     monkeypatch.chdir(tmp_path / "task")
-    assert found() == ["both", programs[1]]
+    assert assigned_names() == ["both", programs[1]]
 
 
 def test_split_size_depends_on_the_input_size_and_the_parallelism():

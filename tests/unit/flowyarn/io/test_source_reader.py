@@ -26,11 +26,11 @@ class Context:
     output_type = None
 
     def __init__(self):
-        self.asked = 0
+        self.split_requests = 0
         self.woken = threading.Event()
 
     def send_split_request(self):
-        self.asked += 1
+        self.split_requests += 1
 
     def wake(self):
         self.woken.set()
@@ -65,13 +65,13 @@ class Blocks(SplitReader):
 class Reader(SourceReaderBase):
     def __init__(self, context, splits, gate=None, concurrent=False):
         super().__init__(context, concurrent=concurrent)
-        self.made = {}
+        self.split_readers = {}
         self.blocks = splits
         self.gate = gate
 
     def create_split_reader(self, split):
         reader = Blocks(self.blocks[split.split_id], split.position, self.gate)
-        self.made[split.split_id] = reader
+        self.split_readers[split.split_id] = reader
         return reader
 
     def take(self, max_rows=100):
@@ -90,7 +90,7 @@ class Reader(SourceReaderBase):
 def reader_of(*splits, gate=None, concurrent=False):
     blocks = {str(index): split for index, split in enumerate(splits)}
     reader = Reader(Context(), blocks, gate, concurrent)
-    reader.add_splits([PositionedSplit(one) for one in blocks])
+    reader.add_splits([PositionedSplit(block) for block in blocks])
     reader.start()
     reader.notify_no_more_splits()
     return reader
@@ -104,7 +104,7 @@ def test_splits_are_read_sequentially():
     reader = reader_of([[1, 2], [3]], [[4]])
     assert [rows(reader.take()) for _ in range(3)] == [[1, 2], [3], [4]]
     assert reader.take() is None
-    assert all(one.closed.is_set() for one in reader.made.values())
+    assert all(split_reader.closed.is_set() for split_reader in reader.split_readers.values())
 
 
 def test_concurrent_splits_are_read_round_robin():
@@ -122,19 +122,19 @@ def test_last_batch_of_a_split_is_flagged_as_finished():
 def test_reader_requests_split_at_start_and_after_finishing_split():
     reader = Reader(Context(), {"0": [[1]]})
     reader.start()
-    assert reader.context.asked == 1
+    assert reader.context.split_requests == 1
     assert reader.poll_next(10) is InputStatus.NOTHING_AVAILABLE
     reader.add_splits([PositionedSplit("0")])
     assert rows(reader.take()) == [1]
-    assert reader.context.asked == 2
+    assert reader.context.split_requests == 2
 
 
 def test_restored_splits_are_read_before_requesting_more():
     reader = Reader(Context(), {"0": [[1]], "1": [[2]]})
     reader.add_splits([PositionedSplit("0"), PositionedSplit("1")])
     reader.start()
-    assert rows(reader.take()) == [1] and reader.context.asked == 0
-    assert rows(reader.take()) == [2] and reader.context.asked == 1
+    assert rows(reader.take()) == [1] and reader.context.split_requests == 0
+    assert rows(reader.take()) == [2] and reader.context.split_requests == 1
 
 
 def test_snapshot_stores_the_split_position_after_the_last_emitted_record():
@@ -162,7 +162,7 @@ def test_blocking_split_reader_prefetches_a_limited_number_of_batches():
     gate = threading.Semaphore(100)
     reader = reader_of([[i] for i in range(50)], gate=gate)
     assert rows(reader.take()) == [0]
-    split = reader.made["0"]
+    split = reader.split_readers["0"]
     await_condition(lambda: split.fetched > FETCHED_BLOCKS_MAX)
     assert split.fetched == FETCHED_BLOCKS_MAX + 1
     assert [rows(reader.take()) for _ in range(49)] == [[i] for i in range(1, 50)]
@@ -175,7 +175,7 @@ def test_close_stops_blocked_split_reader():
     reader = reader_of([[1]], gate=gate)
     assert reader.poll_next(10) is InputStatus.NOTHING_AVAILABLE
     reader.close()
-    assert reader.made["0"].closed.wait(DEADLINE_S)
+    assert reader.split_readers["0"].closed.wait(DEADLINE_S)
 
 
 @pytest.mark.parametrize("gate", [None, threading.Semaphore(100)])

@@ -56,8 +56,8 @@ def test_split_boundary_at_any_byte_preserves_lines(tmp_path, drive):
     path.write_bytes(TEXT.encode())
     driver = drive(source(path))
     for cut in range(path.stat().st_size + 1):
-        one, two = split_at(path, cut)
-        assert driver.read([one]) + driver.read([two]) == TEXT.split("\n"), cut
+        first, second = split_at(path, cut)
+        assert driver.read([first]) + driver.read([second]) == TEXT.split("\n"), cut
 
 
 @settings(
@@ -83,7 +83,7 @@ def test_each_line_is_read_once_for_any_split_boundaries_and_read_buffer_size(
     try:
         driver = drive(source(path))
         splits = split_at(path, *sorted(min(cut, len(data)) for cut in cuts))
-        assert [line for one in splits for line in driver.read([one])] == expected
+        assert [line for split in splits for line in driver.read([split])] == expected
         assert driver.read(splits, max_rows=1, restore_after=1) == expected
     finally:
         file_formats.LineBlocks.__init__.__defaults__ = defaults

@@ -72,7 +72,7 @@ def test_unbounded_output_is_readable_while_written(tmp_path, writer_context):
     writer = TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False))
     for number in range(3):
         writer.write_batch(RecordBatch.from_rows([number]), 0)
-        assert (tmp_path / "out").read_text().split() == [str(one) for one in range(number + 1)]
+        assert (tmp_path / "out").read_text().split() == [str(n) for n in range(number + 1)]
     writer.flush(True)
     assert writer.prepare_commit() == []
     writer.close()
@@ -174,8 +174,8 @@ def test_commit_fails_instead_of_overwriting_a_file_created_by_another_writer(
     assert raised.value.suppresses_restarts
     writer.close()
     contents = []
-    for one in (path, raised.value.detail.rpartition(" ")[2]):
-        with fs.open_input(one) as file:
+    for location in (path, raised.value.detail.rpartition(" ")[2]):
+        with fs.open_input(location) as file:
             contents.append(file.read())
     assert contents == [b"theirs", b"ours\n" * (1 + checkpoints)]
 
@@ -254,8 +254,10 @@ class Job:
     def checkpoint(self, end=False):
         for writer in self.writers:
             writer.flush(end)
-        committables = [one for writer in self.writers for one in writer.prepare_commit()]
-        self.state = [one for writer in self.writers for one in writer.snapshot_state(1)]
+        committables = [
+            committable for writer in self.writers for committable in writer.prepare_commit()
+        ]
+        self.state = [state for writer in self.writers for state in writer.snapshot_state(1)]
         self.checkpoint_id = (self.checkpoint_id or 0) + 1
         assert not self.sink.create_committer().commit(committables)
 
@@ -324,12 +326,12 @@ def test_restore_fails_job_if_in_progress_file_is_missing(tmp_path, writer_conte
     first.start(1)
     first.write("a")
     first.checkpoint()
-    known = first.state
+    state = first.state
     first.checkpoint(end=True)  # renames the file to its final name
     with pytest.raises(
         StateError, match=r"output file .*inprogress.* refers to no longer exists"
     ) as raised:
-        start_from(known, tmp_path / "second", writer_context)
+        start_from(state, tmp_path / "second", writer_context)
     assert raised.value.suppresses_restarts
     assert visible(tmp_path) == ["first"] and not hidden(tmp_path)
 
@@ -385,8 +387,8 @@ def test_jobs_restored_from_savepoint_write_separate_files(tmp_path, writer_cont
         expected[f"out.1-{job_id}"] = ["0", "1", "kept"]
     first.write("d")
     first.writers[0].close()
-    found = {name: (tmp_path / name).read_text().split() for name in visible(tmp_path)}
-    assert found == expected
+    contents = {name: (tmp_path / name).read_text().split() for name in visible(tmp_path)}
+    assert contents == expected
 
 
 def test_checkpoint_of_unbounded_output_fails_if_open_files_cannot_be_persisted(writer_context):

@@ -59,7 +59,7 @@ def any_value(rng: random.Random, depth: int, seen: list[Any]) -> Any:
         return rng.choice(seen)
     parts = [any_value(rng, depth - 1, seen) for _ in range(rng.randrange(4))]
     two = (parts + [1, 2])[:2]
-    made = rng.choice(
+    container = rng.choice(
         [
             lambda: parts,
             lambda: tuple(parts),
@@ -73,8 +73,8 @@ def any_value(rng: random.Random, depth: int, seen: list[Any]) -> Any:
             lambda: Pair(*two),
         ]
     )()
-    seen.append(made)
-    return made
+    seen.append(container)
+    return container
 
 
 def test_compiled_defensive_copy_behaves_like_the_pure_python_version(in_python: Any) -> None:
@@ -87,7 +87,7 @@ def test_compiled_defensive_copy_behaves_like_the_pure_python_version(in_python:
         assert values.is_immutable(value) == python.is_immutable(value)
         assert values.all_immutable([value, 1]) == python.all_immutable([value, 1])
         # The copy preserves aliasing and shares no mutable object with the original.
-        own_parts, parts = (list(map(id, changing(one))) for one in (copied, value))
+        own_parts, parts = (list(map(id, changing(version))) for version in (copied, value))
         assert list(map(own_parts.index, own_parts)) == list(map(parts.index, parts))
         assert not {*own_parts} & {*parts}
 
@@ -123,14 +123,14 @@ def test_compiled_row_class_behaves_like_the_pure_python_version(in_python: Any)
 
             def __init__(self, *values: Any, **named: Any) -> None:
                 super().__init__(*values, **named)
-                self.mine = "of the object"
+                self.tag = "of the object"
 
         named = kind(a=1, b=[2], index=3, as_dict=4)
-        return [named, kind(1, "a"), kind(), kind("a", "b")(5), Named(mine=1, label=2, other=3)]
+        return [named, kind(1, "a"), kind(), kind("a", "b")(5), Named(tag=1, label=2, other=3)]
 
     steps = [
         *[lambda row, name=name: getattr(row, name) for name in ("a", "b", "index", "label")],
-        *[lambda row, name=name: getattr(row, name) for name in ("mine", "other", "__x__")],
+        *[lambda row, name=name: getattr(row, name) for name in ("tag", "other", "__x__")],
         *[lambda row, at=at: row[at] for at in (0, -1, 9, "a", "x", slice(1, 3), None, 1.5)],
         lambda row: callable(row.as_dict),
         lambda row: (len(row), list(row), "a" in row, hash(row[0]), row.get_row_kind()),

@@ -57,18 +57,18 @@ BASIC = [
 def nested(inner):
     def build(pair):
         type_info, values = pair
-        some = values | st.none()
-        pairs = st.tuples(some, some)
+        nullable = values | st.none()
+        pairs = st.tuples(nullable, nullable)
         return st.sampled_from(
             [
-                (Types.LIST(type_info), st.lists(some, max_size=3)),
-                (Types.OBJECT_ARRAY(type_info), st.lists(some, max_size=3)),
+                (Types.LIST(type_info), st.lists(nullable, max_size=3)),
+                (Types.OBJECT_ARRAY(type_info), st.lists(nullable, max_size=3)),
                 (Types.TUPLE([type_info, type_info]), pairs),
                 (
                     Types.ROW_NAMED(["a", "b"], [type_info, Types.INT()]),
-                    st.builds(lambda a, b: Row(a=a, b=b), some, integers(32) | st.none()),
+                    st.builds(lambda a, b: Row(a=a, b=b), nullable, integers(32) | st.none()),
                 ),
-                (Types.MAP(Types.STRING(), type_info), st.dictionaries(TEXT, some, max_size=2)),
+                (Types.MAP(Types.STRING(), type_info), st.dictionaries(TEXT, nullable, max_size=2)),
                 (ExternalTypeInfo(type_info), values),
             ]
         )
@@ -170,7 +170,7 @@ def test_infinity_round_trips_as_float():
 
 
 @pytest.mark.parametrize(
-    ("column", "wanted"),
+    ("column", "target_type"),
     [
         (pa.array([3_000_000_000]), pa.int32()),
         (pa.array([1e300]), pa.float32()),
@@ -179,9 +179,9 @@ def test_infinity_round_trips_as_float():
         (pa.array([2**50], pa.timestamp("s")), pa.timestamp("us")),
     ],
 )
-def test_cast_column_rejects_overflow_and_truncation(column, wanted):
+def test_cast_column_rejects_overflow_and_truncation(column, target_type):
     with pytest.raises(pa.ArrowInvalid):
-        cast_column(column, wanted)
+        cast_column(column, target_type)
 
 
 def test_cast_column_accepts_values_in_range():
@@ -234,10 +234,10 @@ def test_nan_is_not_null():
 def test_record_batch_converts_between_rows_and_columns():
     pair = Types.TUPLE([Types.STRING(), Types.INT()])
     batch = RecordBatch.from_rows([("a", 1), ("b", 2)], type_info=pair)
-    again = RecordBatch.from_columns(batch.columns(), pair)
-    assert again.rows() == [("a", 1), ("b", 2)]
-    assert again.take([1]).rows() == [("b", 2)]
-    assert again.slice(1, 1).rows() == [("b", 2)]
+    copy = RecordBatch.from_columns(batch.columns(), pair)
+    assert copy.rows() == [("a", 1), ("b", 2)]
+    assert copy.take([1]).rows() == [("b", 2)]
+    assert copy.slice(1, 1).rows() == [("b", 2)]
 
 
 def test_milliseconds_are_rounded_down_before_1970():

@@ -37,9 +37,9 @@ def test_row_and_column_representations_match(make):
 def test_slice_and_take_preserve_timestamps_and_keys(make):
     part = make().slice(1, 1)
     assert (part.rows(), part.timestamps.tolist(), part.keys) == ([("b", 2)], [20], ["b"])
-    taken = make().take([2, 0])
-    assert taken.rows() == [("c", 3), ("a", 1)]
-    assert (taken.timestamps.tolist(), taken.keys) == ([30, 10], ["c", "a"])
+    selected = make().take([2, 0])
+    assert selected.rows() == [("c", 3), ("a", 1)]
+    assert (selected.timestamps.tolist(), selected.keys) == ([30, 10], ["c", "a"])
     whole = make()
     assert whole.slice(0, 3) is whole
 

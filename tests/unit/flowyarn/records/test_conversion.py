@@ -59,12 +59,12 @@ PAIR = Types.TUPLE([Types.STRING(), Types.INT()])
 )  # fmt: skip
 def test_values_are_converted_to_declared_type(type_info, given_value, expected):
     convert = converter(type_info)
-    for records, wanted in (
+    for records, expected_records in (
         ([given_value], [expected]),
         ([None, given_value, None], [None, expected, None]),
     ):
         result = convert(records)
-        assert repr(result) == repr(wanted), "values and types must match"
+        assert repr(result) == repr(expected_records), "values and types must match"
     assert convert([]) == []
     assert convert([None]) == [None]
 
@@ -178,7 +178,7 @@ def test_out_of_range_number_is_rejected(type_info, record, words):
 
 @given(st.lists(st.integers() | st.none()))
 def test_int_conversion_keeps_32_bit_values_and_rejects_larger_ones(values):
-    if all(one is None or -(2**31) <= one < 2**31 for one in values):
+    if all(value is None or -(2**31) <= value < 2**31 for value in values):
         assert converter(Types.INT())(values) == values
     else:
         with pytest.raises(TypeMismatchError):

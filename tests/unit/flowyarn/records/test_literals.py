@@ -87,14 +87,14 @@ def test_nested_values_round_trip(seed: int) -> None:
     def value(depth: int) -> Any:
         if depth == 0:
             return rng.choice(VALUES)
-        held = [value(depth - 1) for _ in range(rng.randrange(4))]
+        items = [value(depth - 1) for _ in range(rng.randrange(4))]
         kind = rng.choice((list, tuple, dict, Row))
         if kind is dict:
-            return dict(zip(rng.sample(hashable, len(held)), held, strict=True))
-        return Row(*held) if kind is Row else kind(held)
+            return dict(zip(rng.sample(hashable, len(items)), items, strict=True))
+        return Row(*items) if kind is Row else kind(items)
 
-    made = value(3)
-    assert there_and_back(made) == made
+    original = value(3)
+    assert there_and_back(original) == original
 
 
 def is_hashable(value: Any) -> bool:
@@ -116,7 +116,7 @@ def test_pandas_arrow_and_numpy_values_round_trip() -> None:
 
 def test_functions_and_iterators_are_encoded_as_placeholders() -> None:
     came = there_and_back([print, iter([]), 1])
-    assert [type(one) for one in came] == [OpaqueValue, OpaqueValue, int]
+    assert [type(item) for item in came] == [OpaqueValue, OpaqueValue, int]
     loop: list[Any] = []
     loop.append(loop)
     assert "..." in repr(there_and_back(loop))

@@ -76,19 +76,19 @@ def test_immutable_values_are_not_copied(value: Any) -> None:
     ids=lambda value: re.sub(" at 0x[0-9a-f]+", "", repr(value)),
 )
 def test_mutable_values_are_deep_copied(value: Any) -> None:
-    def parts(one: Any) -> list[Any]:
+    def parts(value: Any) -> list[Any]:
         """Return every mutable object in a value, including the value itself."""
-        if is_immutable(one):
+        if is_immutable(value):
             return []
-        inside = one.values() if isinstance(one, dict) else getattr(one, "values", None)
-        if isinstance(one, list | tuple | Row):
-            inside = one
-        found = [] if isinstance(one, tuple) else [one]
-        return found + [part for each in inside or () for part in parts(each)]
+        inside = value.values() if isinstance(value, dict) else getattr(value, "values", None)
+        if isinstance(value, list | tuple | Row):
+            inside = value
+        mutable = [] if isinstance(value, tuple) else [value]
+        return mutable + [part for each in inside or () for part in parts(each)]
 
     copied = defensive_copy(value)
     assert copied == value and type(copied) is type(value)
-    assert not {id(one) for one in parts(value)} & {id(one) for one in parts(copied)}
+    assert not {id(part) for part in parts(value)} & {id(part) for part in parts(copied)}
 
 
 @dataclass
@@ -130,8 +130,8 @@ def test_copy_preserves_shared_references_and_cycles() -> None:
 
 
 def test_object_that_occurs_twice_in_a_list_of_values_gets_two_separate_copies() -> None:
-    one = [1]
-    first, second = defensive_copies([one, one])
+    shared = [1]
+    first, second = defensive_copies([shared, shared])
     assert first is not second
 
 

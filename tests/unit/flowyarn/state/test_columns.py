@@ -22,8 +22,8 @@ def column(*batches: list[Any]) -> pa.ChunkedArray:
     looked = Column()
     for values in batches:
         looked.observe(values)
-    made = looked.make()
-    return pa.chunked_array([to_array(values, *made) for values in batches], made[0])
+    inferred = looked.make()
+    return pa.chunked_array([to_array(values, *inferred) for values in batches], inferred[0])
 
 
 @pytest.mark.parametrize(
@@ -68,10 +68,10 @@ def column(*batches: list[Any]) -> pa.ChunkedArray:
     ids=str,
 )
 def test_arrow_type_is_inferred_from_values(values: list[Any], kind: str, read: Any) -> None:
-    made = column(values)
-    assert str(made.type) == kind
-    assert made.to_pylist() == (values if read is None else read)
-    parquet.write_table(pa.table({"value": made}), io.BytesIO())
+    array = column(values)
+    assert str(array.type) == kind
+    assert array.to_pylist() == (values if read is None else read)
+    parquet.write_table(pa.table({"value": array}), io.BytesIO())
 
 
 def test_one_arrow_type_is_inferred_for_all_batches_of_a_column() -> None:
@@ -103,6 +103,6 @@ def test_type_inference_of_deeply_nested_values_does_not_take_exponential_time()
 
 def test_dicts_with_many_distinct_keys_are_inferred_as_map() -> None:
     words = [{f"word {index}": index} for index in range(300)]
-    made = column(words[:1], words[1:])
-    assert str(made.type) == "map<string, int64>"
-    assert made.to_pylist()[299] == [("word 299", 299)]
+    array = column(words[:1], words[1:])
+    assert str(array.type) == "map<string, int64>"
+    assert array.to_pylist()[299] == [("word 299", 299)]

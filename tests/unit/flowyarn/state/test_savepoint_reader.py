@@ -45,7 +45,7 @@ def write(directory: Path, *subtasks: Iterable[Piece], uid: str = "counts") -> S
         written: list[Section] = []
         name = f"{index}.state"
         (directory / name).write_bytes(b"".join(encode_snapshot({uid: pieces}, written)))
-        messages = [sections.to_message(one) for one in written]
+        messages = [sections.to_message(section) for section in written]
         for message, section in zip(messages, written, strict=True):
             message.file, message.offset = name, section.offset
         operator.subtasks.append(SubtaskMetadata(sections=messages))
@@ -57,9 +57,9 @@ def write(directory: Path, *subtasks: Iterable[Piece], uid: str = "counts") -> S
 @pytest.fixture(params=["hashmap", "rocksdb"])
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KeyedStateBackend]:
     options = {"state.backend.type": request.param}
-    made = create_keyed_backend(options, 128, ManualClock(1000), str(tmp_path))
-    yield made
-    made.close()
+    backend = create_keyed_backend(options, 128, ManualClock(1000), str(tmp_path))
+    yield backend
+    backend.close()
 
 
 def rows(state: SavepointState) -> list[dict[str, Any]]:
@@ -112,13 +112,13 @@ def test_reader_reads_state_with_ttl(tmp_path: Path, backend: KeyedStateBackend)
     )
     for descriptor in descriptors:
         descriptor.enable_time_to_live(StateTtlConfig.new_builder(Time.hours(1)).build())
-    value, items, entries = (backend.get_state(one) for one in descriptors)
+    value, items, entries = (backend.get_state(descriptor) for descriptor in descriptors)
     backend.key = "a"
     value.update(1)  # type: ignore[attr-defined]
     items.add(1)  # type: ignore[attr-defined]
     entries.put(1, 1)  # type: ignore[attr-defined]
     savepoint = write(tmp_path, backend.snapshot())
-    read = [rows(savepoint.state(name=one.name))[0]["value"] for one in descriptors]
+    read = [rows(savepoint.state(name=descriptor.name))[0]["value"] for descriptor in descriptors]
     assert read == [1, [1], [(1, 1)]]
 
 
@@ -144,17 +144,17 @@ def test_state_is_exported_to_parquet_csv_and_json(
     state: Any = backend.get_state(ValueStateDescriptor("count", Types.PICKLED_BYTE_ARRAY()))
     backend.key = "a"
     state.update({"n": 1, "last": "x"})
-    found = write(tmp_path, backend.snapshot()).state()
+    saved_state = write(tmp_path, backend.snapshot()).state()
     for name in ("s.parquet", "s.csv", "s.json"):
-        found.write(str(tmp_path / name))
+        saved_state.write(str(tmp_path / name))
     expected = {"key": "a", "value": {"n": 1, "last": "x"}}
     assert parquet.read_table(tmp_path / "s.parquet").to_pylist() == [expected]
     assert json.loads((tmp_path / "s.json").read_text()) == expected
     header, row = csv.reader((tmp_path / "s.csv").read_text().splitlines())
     assert header == ["key", "value"] and json.loads(row[1]) == expected["value"]
     with pytest.raises(UsageError, match="cannot determine the output format"):
-        found.write(str(tmp_path / "s.xls"))
-    assert pa.table(found).to_pylist() == [expected], "state must expose an Arrow stream"
+        saved_state.write(str(tmp_path / "s.xls"))
+    assert pa.table(saved_state).to_pylist() == [expected], "state must expose an Arrow stream"
 
 
 def test_selecting_an_unknown_or_ambiguous_state_raises_an_error_with_suggestions(
@@ -185,12 +185,12 @@ def test_truncated_or_missing_state_file_is_reported(
     state: Any = backend.get_state(ValueStateDescriptor("count", LONG))
     backend.key = "a"
     state.update(1)
-    found = write(tmp_path, backend.snapshot()).state()
+    saved_state = write(tmp_path, backend.snapshot()).state()
     file = tmp_path / "0.state"
     data = file.read_bytes()
     file.write_bytes(data[:30])
     with pytest.raises(StateError, match="damaged") as error:
-        found.to_table()
+        saved_state.to_table()
     assert str(file) in str(error.value) and "copy" in str(error.value.hint)
     file.unlink()
     with pytest.raises(FlowyarnError, match="is incomplete"):
@@ -215,13 +215,13 @@ def test_values_unsupported_by_arrow_are_readable_as_json(
     state: Any = backend.get_state(MapStateDescriptor("x", LONG, LONG))
     backend.key = "a"
     state.put(None, 1)
-    found = write(tmp_path, backend.snapshot()).state()
+    saved_state = write(tmp_path, backend.snapshot()).state()
     with pytest.raises(
         StateError, match="contains values that cannot be converted to Arrow"
     ) as error:
-        found.to_table()
+        saved_state.to_table()
     assert "JSON" in str(error.value.hint)
-    assert list(found.rows()) == [{"key": "a", "value": {"null": 1}}]
+    assert list(saved_state.rows()) == [{"key": "a", "value": {"null": 1}}]
 
 
 def test_reading_state_with_circular_references_raises_a_state_error(
@@ -231,8 +231,8 @@ def test_reading_state_with_circular_references_raises_a_state_error(
     backend.key, node = "a", {"children": []}
     node["children"].append(node)
     state.update(node)
-    found = write(tmp_path, backend.snapshot()).state()
-    for read in (found.to_table, lambda: list(found.rows())):
+    saved_state = write(tmp_path, backend.snapshot()).state()
+    for read in (saved_state.to_table, lambda: list(saved_state.rows())):
         with pytest.raises(StateError, match="circular references"):
             read()
 
@@ -247,22 +247,24 @@ class Harmful:
         return Path.touch, (self.mark,)
 
 
-@pytest.mark.parametrize("told", [0, 1, 3, 2**63], ids=str)
+@pytest.mark.parametrize("declared_entries", [0, 1, 3, 2**63], ids=str)
 @pytest.mark.parametrize("kind", ["keyed", "list"])
-def test_reading_untrusted_savepoint_executes_no_code(tmp_path: Path, kind: Any, told: int) -> None:
+def test_reading_untrusted_savepoint_executes_no_code(
+    tmp_path: Path, kind: Any, declared_entries: int
+) -> None:
     mark = tmp_path / "mark"
     items: Any = [Harmful(mark)] * 2
     entries = pickle.dumps(items if kind == "list" else (["a", "b"], items))
     info = StateInfo("splits", kind, "items" if kind == "list" else "value")
-    savepoint = write(tmp_path, [Piece(info, 2, entries), Piece(info, told, entries)])
+    savepoint = write(tmp_path, [Piece(info, 2, entries), Piece(info, declared_entries, entries)])
     [operator] = savepoint._content.operators
-    operator.subtasks[0].sections[0].entries = told
+    operator.subtasks[0].sections[0].entries = declared_entries
     (tmp_path / "_metadata").write_bytes(metadata.write(savepoint._content))
-    found = SavepointReader.read(str(tmp_path))
-    found.describe()
-    list(found.state().rows())
-    found.state().to_table()
-    found.state().write(str(tmp_path / "state.parquet"))
+    reader = SavepointReader.read(str(tmp_path))
+    reader.describe()
+    list(reader.state().rows())
+    reader.state().to_table()
+    reader.state().write(str(tmp_path / "state.parquet"))
     SavepointWriter.from_existing_savepoint(str(tmp_path)).write(str(tmp_path / "copy"))
     assert not mark.exists()
     pickle.loads(entries)

@@ -39,13 +39,13 @@ COUNT = ValueStateDescriptor("count", LONG)
 def restore(path: str, backend: Any, subtask: int = 0, parallelism: int = 1) -> Any:
     """Restore one subtask of the "counts" operator into `backend` and return the backend."""
     directory, content = find_savepoint(path)
-    [operator] = [one for one in content.operators if one.uid == "counts"]
-    own = TaskRestore(directory=directory)
-    shares = own.operators.add().shares
+    [operator] = [operator for operator in content.operators if operator.uid == "counts"]
+    task_restore = TaskRestore(directory=directory)
+    shares = task_restore.operators.add().shares
     for share in place(operator, parallelism)[subtask].shares:
         items = share.items or range(0)
         shares.add(section=share.section, first_item=items.start, end_item=items.stop)
-    for piece in read_state(own, nullcontext())[""]:
+    for piece in read_state(task_restore, nullcontext())[""]:
         backend.restore(piece)
     return backend
 
@@ -66,7 +66,7 @@ STRUCTS = [{"a": 1, "b": {"c": [2]}}]
 
 
 @pytest.mark.parametrize(
-    ("descriptor", "values", "found"),
+    ("descriptor", "values", "expected"),
     [
         (ValueStateDescriptor("x", LONG), pa.array([1, None], pa.int8()), [1]),
         (ValueStateDescriptor("x", Types.DOUBLE()), [1], [1.0]),
@@ -93,13 +93,13 @@ STRUCTS = [{"a": 1, "b": {"c": [2]}}]
     ids=lambda value: repr(value) if isinstance(value, StateDescriptor) else "",
 )
 def test_values_are_restored_with_declared_type(
-    tmp_path: Path, descriptor: StateDescriptor, values: Any, found: Any
+    tmp_path: Path, descriptor: StateDescriptor, values: Any, expected: Any
 ) -> None:
     table = pa.table({"key": range(len(values)), "value": values})
     writer = SavepointWriter.new_savepoint().with_state("counts", descriptor, table)
     read = entries(writer.write(str(tmp_path / "s")))
-    assert read == dict(enumerate(found))
-    assert list(map(type, read.values())) == list(map(type, found))
+    assert read == dict(enumerate(expected))
+    assert list(map(type, read.values())) == list(map(type, expected))
 
 
 def test_writer_supports_composite_keys_and_custom_value_class(tmp_path: Path) -> None:

@@ -22,10 +22,10 @@ def test_cache_directory_is_under_xdg_cache_home_or_the_home_directory(tmp_path,
 
 def test_cache_directory_falls_back_to_temporary_directory(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", os.devnull)
-    found = cache_directory("x")
-    assert found.is_dir() and found == cache_directory("x")
-    assert found.parent == tmp_path / f"flowyarn-cache-{os.getuid()}"
-    assert found.parent.stat().st_mode & 0o777 == 0o700
+    directory = cache_directory("x")
+    assert directory.is_dir() and directory == cache_directory("x")
+    assert directory.parent == tmp_path / f"flowyarn-cache-{os.getuid()}"
+    assert directory.parent.stat().st_mode & 0o777 == 0o700
 
 
 def test_cache_owned_by_another_user_is_rejected(tmp_path, monkeypatch):

@@ -26,13 +26,13 @@ def test_pickled_settings_restore_decimal_logging_and_recursion_limit_configurat
     logging.addLevelName(25, "NOTICE")
     logging.disable(logging.DEBUG)
     logging.captureWarnings(True)
-    said = pickle.dumps(ProcessSettings.of_this_process())
+    pickled = pickle.dumps(ProcessSettings.of_this_process())
 
     decimal.setcontext(decimal.Context(prec=28))
     sys.setrecursionlimit(1234)
     logging.disable(logging.NOTSET)
     logging.captureWarnings(False)
-    pickle.loads(said).apply()
+    pickle.loads(pickled).apply()
     assert str(decimal.Decimal(1) / 3) == "0.33333"
     assert sys.getrecursionlimit() == 4321
     assert logging.getLevelName(25) == "NOTICE"

@@ -4,7 +4,7 @@ from flowyarn.system.text import TEXT_MAX, printable, short, shortened
 
 
 @pytest.mark.parametrize(
-    ("text", "shown"),
+    ("text", "expected"),
     [
         ("plain\ttext", "plain\ttext"),
         (
@@ -24,9 +24,9 @@ from flowyarn.system.text import TEXT_MAX, printable, short, shortened
     ],
     ids=repr,
 )
-def test_control_characters_are_escaped(text, shown):
-    assert printable(text) == shown
-    assert printable(shown) == shown
+def test_control_characters_are_escaped(text, expected):
+    assert printable(text) == expected
+    assert printable(expected) == expected
 
 
 def test_newlines_are_not_escaped_in_multiline_mode():

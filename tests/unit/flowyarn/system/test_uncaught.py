@@ -47,9 +47,9 @@ def test_keyboard_interrupt_shows_only_user_frames(capsys):
 
 def test_invalid_argument_traceback_ends_at_user_call(capsys):
     uncaught("from flowyarn.common import Types\nTypes.ROW_NAMED(['a', 'b'], [Types.INT()])")
-    shown = capsys.readouterr().err.splitlines()
-    assert [line for line in shown if "File" in line][-1] == '  File "job.py", line 2, in <module>'
-    assert shown[-1].startswith("ValueError: 2 field names for 1 field types")
+    lines = capsys.readouterr().err.splitlines()
+    assert [line for line in lines if "File" in line][-1] == '  File "job.py", line 2, in <module>'
+    assert lines[-1].startswith("ValueError: 2 field names for 1 field types")
 
 
 def test_non_flowyarn_error_is_shown_with_a_regular_traceback(capsys):
@@ -58,10 +58,10 @@ def test_non_flowyarn_error_is_shown_with_a_regular_traceback(capsys):
 
 
 def test_custom_excepthook_is_preserved(monkeypatch):
-    own = print
-    monkeypatch.setattr(sys, "excepthook", own)
+    hook = print
+    monkeypatch.setattr(sys, "excepthook", hook)
     install_excepthook()
-    assert sys.excepthook is own
+    assert sys.excepthook is hook
 
 
 def test_broken_pipe_on_closed_stdout_is_not_a_failure(monkeypatch):

@@ -12,10 +12,10 @@ from flowyarn.table import EnvironmentSettings, TableEnvironment
 
 
 def session(directory: Path) -> TableEnvironment:
-    kept = Configuration()
-    kept.set_string("table.catalog-store.kind", "file")
-    kept.set_string("table.catalog-store.file.path", str(directory))
-    builder = EnvironmentSettings.new_instance().with_configuration(kept)
+    configuration = Configuration()
+    configuration.set_string("table.catalog-store.kind", "file")
+    configuration.set_string("table.catalog-store.file.path", str(directory))
+    builder = EnvironmentSettings.new_instance().with_configuration(configuration)
     return TableEnvironment.create(builder.build())
 
 
@@ -27,17 +27,17 @@ def test_file_catalog_store_persists_catalog_definitions(tmp_path: Path) -> None
     tables.execute_sql("CREATE TABLE mine.`day: 1`.t (a INT) WITH ('connector' = 'print')")
     (tmp_path / "flinks.yaml").write_text('type: "generic_in_memory"\ndefault-database: "1"\n')
 
-    later = session(tmp_path)
-    assert later.list_catalogs() == ["default_catalog", "flinks", "mine"]
-    later.use_catalog("flinks")
-    assert later.get_current_database() == "1"
-    later.use_catalog("mine")
-    assert (later.list_databases(), later.list_tables()) == (["day: 1"], [])
+    next_session = session(tmp_path)
+    assert next_session.list_catalogs() == ["default_catalog", "flinks", "mine"]
+    next_session.use_catalog("flinks")
+    assert next_session.get_current_database() == "1"
+    next_session.use_catalog("mine")
+    assert (next_session.list_databases(), next_session.list_tables()) == (["day: 1"], [])
     with pytest.raises(FlowyarnError, match="catalog 'flinks' already exists"):
-        later.execute_sql("CREATE CATALOG flinks WITH ('type' = 'generic_in_memory')")
+        next_session.execute_sql("CREATE CATALOG flinks WITH ('type' = 'generic_in_memory')")
     with pytest.raises(FlowyarnError, match="the catalog 'mine' is in use"):
-        later.execute_sql("DROP CATALOG mine")
-    later.execute_sql("DROP CATALOG flinks")
+        next_session.execute_sql("DROP CATALOG mine")
+    next_session.execute_sql("DROP CATALOG flinks")
     assert session(tmp_path).list_catalogs() == ["default_catalog", "mine"]
 
 
@@ -68,9 +68,9 @@ def test_invalid_catalog_options_are_rejected(options: str, message: str) -> Non
 
 @pytest.fixture
 def visits() -> TableEnvironment:
-    made = TableEnvironment.create()
-    made.execute_sql("CREATE TABLE visits (`day` STRING, n INT) WITH ('connector' = 'datagen')")
-    return made
+    tables = TableEnvironment.create()
+    tables.execute_sql("CREATE TABLE visits (`day` STRING, n INT) WITH ('connector' = 'datagen')")
+    return tables
 
 
 def test_view_resolves_against_current_table_definitions(visits: TableEnvironment) -> None:
@@ -80,7 +80,7 @@ def test_view_resolves_against_current_table_definitions(visits: TableEnvironmen
     visits.execute_sql("CREATE DATABASE other")
     visits.execute_sql("USE other")
     schema = visits.from_path("default_database.later").get_schema()
-    assert [str(one) for one in schema.get_field_data_types()] == ["INT"]
+    assert [str(data_type) for data_type in schema.get_field_data_types()] == ["INT"]
     visits.execute_sql("USE default_database")
     visits.execute_sql("DROP TABLE visits")
     with pytest.raises(FlowyarnError, match="table 'visits' does not exist"):

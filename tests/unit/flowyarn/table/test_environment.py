@@ -51,7 +51,11 @@ def spec_of(descriptor):
     tables = StreamTableEnvironment.create(env)
     tables.create_temporary_table("made", descriptor)
     stream = tables.to_data_stream(tables.from_path("made"))
-    (source,) = [one for one in walk([stream._transformation]) if not one.inputs]
+    (source,) = [
+        transformation
+        for transformation in walk([stream._transformation])
+        if not transformation.inputs
+    ]
     assert isinstance(source.spec, LegacySourceSpec)
     return source.spec
 
@@ -91,20 +95,20 @@ def test_datagen_emits_all_rows_when_parallelism_exceeds_rate():
 def test_datagen_sequence_resumes_after_restore(parallelism, monkeypatch):
     """Two subtasks stop partway through, and the restored subtasks emit the remaining rows."""
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 50)
-    spec, made, pieces = spec_of(sequence(1, 1_000, rows_per_second=10**6)), [], []
+    spec, records, pieces = spec_of(sequence(1, 1_000, rows_per_second=10**6)), [], []
     for subtask in range(2):
         with OperatorHarness(spec, subtask_index=subtask, parallelism=2) as harness:
             harness.chain.poll(1000)
             pieces += harness.snapshot()["0" * 32]
-            made += harness.records
-    assert len(made) < 1_000
+            records += harness.records
+    assert len(records) < 1_000
     series = [item for piece in pieces if piece.state.name == "series" for item in items_of(piece)]
     ended = [piece for piece in pieces if piece.state.name != "series"]
     for subtask in range(parallelism):
-        own = items_piece("series", series[subtask::parallelism])
+        series_piece = items_piece("series", series[subtask::parallelism])
         harness = OperatorHarness(spec, subtask_index=subtask, parallelism=parallelism)
-        made += run(harness.open({"0" * 32: [own, *ended]}))
-    assert sorted(row[0] for row in made) == list(range(1, 1_001))
+        records += run(harness.open({"0" * 32: [series_piece, *ended]}))
+    assert sorted(row[0] for row in records) == list(range(1, 1_001))
 
 
 def test_datagen_random_values_stay_within_bounds():
@@ -116,7 +120,7 @@ def test_datagen_random_values_stay_within_bounds():
         "t": DataTypes.TIMESTAMP(3),
         "x": DataTypes.TINYINT(),
     }
-    made = rows(
+    generated = rows(
         datagen(
             columns,
             number_of_rows=500,
@@ -126,11 +130,11 @@ def test_datagen_random_values_stay_within_bounds():
             fields__x__null_rate="1",
         )
     )
-    assert len(made) == 500
-    assert {row[0] for row in made} == {3, 4, 5}
-    assert all(row[2] >= 0 and row[2].as_tuple().exponent == -2 for row in made)
-    assert {row[3] for row in made} == {True, False}
-    assert {row[5] for row in made} == {None}
+    assert len(generated) == 500
+    assert {row[0] for row in generated} == {3, 4, 5}
+    assert all(row[2] >= 0 and row[2].as_tuple().exponent == -2 for row in generated)
+    assert {row[3] for row in generated} == {True, False}
+    assert {row[5] for row in generated} == {None}
 
 
 def test_datagen_applies_field_options_to_nested_string_and_time_types():
@@ -154,13 +158,13 @@ def test_datagen_applies_field_options_to_nested_string_and_time_types():
         "fields__b__length": "6",
         "fields__t__max_past": "1 h",
     }
-    made = rows(datagen(columns, number_of_rows=200, **options))
-    assert all(row[0][0] <= -5 for row in made)
-    assert {tuple(row[1]) for row in made} == {(7, 7)}
-    assert {len(key) for row in made for key in row[2]} == {4}
-    assert {len(row[3]) for row in made} == {1, 2, 3, 4}
-    assert {len(row[4]) for row in made} == {6}
-    ages = [datetime.datetime.now(datetime.UTC).replace(tzinfo=None) - row[5] for row in made]
+    generated = rows(datagen(columns, number_of_rows=200, **options))
+    assert all(row[0][0] <= -5 for row in generated)
+    assert {tuple(row[1]) for row in generated} == {(7, 7)}
+    assert {len(key) for row in generated for key in row[2]} == {4}
+    assert {len(row[3]) for row in generated} == {1, 2, 3, 4}
+    assert {len(row[4]) for row in generated} == {6}
+    ages = [datetime.datetime.now(datetime.UTC).replace(tzinfo=None) - row[5] for row in generated]
     assert datetime.timedelta(minutes=10) < max(ages) < datetime.timedelta(hours=2)
 
 
@@ -190,8 +194,10 @@ def test_stream_table_conversion_preserves_types_and_field_names():
     assert rows.get_type() == Types.ROW_NAMED(["f0", "f1"], [Types.INT(), Types.STRING()])
     named = tables.to_data_stream(tables.from_data_stream(pairs, "n, letter"))
     assert named.get_type().get_field_names() == ["n", "letter"]
-    again = Types.TUPLE([Types.INT(), Types.STRING()])
-    assert tables.to_append_stream(tables.from_data_stream(rows), again).get_type() == again
+    tuple_type = Types.TUPLE([Types.INT(), Types.STRING()])
+    assert (
+        tables.to_append_stream(tables.from_data_stream(rows), tuple_type).get_type() == tuple_type
+    )
 
 
 def matching(pattern: str, order: str = "t") -> str:
@@ -270,12 +276,12 @@ def test_udf_named_plus_overrides_the_plus_operator_in_the_table_api_but_not_in_
     tables.create_temporary_system_function("plus", udf(lambda a, b: a + b - 1, result_type="INT"))
     table = tables.sql_query("SELECT a, a + b AS c FROM (VALUES (1, 2)) AS t(a, b)")
     assert list(table.execute().collect()) == [Row(1, 3)]  # SQL operators are not overridden
-    found = table.select(table.c, (1 + table.a) * (table.a + 5), -table.c, "a + 7")
-    assert list(found.execute().collect()) == [Row(3, 5, -3, 7)]
+    selected = table.select(table.c, (1 + table.a) * (table.a + 5), -table.c, "a + 7")
+    assert list(selected.execute().collect()) == [Row(3, 5, -3, 7)]
 
 
 @pytest.mark.parametrize(
-    ("options", "made"),
+    ("options", "expected"),
     [
         (
             "'connector.type' = 'filesystem', 'connector.path' = '/data', 'format.type' = 'csv', "
@@ -312,11 +318,11 @@ def test_udf_named_plus_overrides_the_plus_operator_in_the_table_api_but_not_in_
         ),
     ],
 )
-def test_legacy_flink_1_10_connector_options_are_translated(options, made):
+def test_legacy_flink_1_10_connector_options_are_translated(options, expected):
     tables = StreamTableEnvironment.create()
     tables.execute_sql(f"CREATE TABLE t (a INT) WITH ({options})")
     (row,) = tables.execute_sql("SHOW CREATE TABLE t").collect()
-    assert all(f"'{key}' = '{value}'" in row[0] for key, value in made.items())
+    assert all(f"'{key}' = '{value}'" in row[0] for key, value in expected.items())
     with pytest.raises(SqlError, match="old-csv has no option 'null-literal'"):
         tables.execute_sql(
             "CREATE TABLE u (a INT) WITH ('connector.type' = 'filesystem', 'connector.path' = '/', "
@@ -326,13 +332,13 @@ def test_legacy_flink_1_10_connector_options_are_translated(options, made):
 
 def test_table_api_plus_concatenates_strings():
     table = StreamTableEnvironment.create().from_elements([("a", 1)], ["s", "n"])
-    found = table.select(col("s") + col("n") + "b", 2 + col("n"), "s + n + 'c'")
-    assert [tuple(row) for row in found.execute().collect()] == [("a1b", 3, "a1c")]
+    selected = table.select(col("s") + col("n") + "b", 2 + col("n"), "s + n + 'c'")
+    assert [tuple(row) for row in selected.execute().collect()] == [("a1b", 3, "a1c")]
     assert str(col("s") + 1) == "(`s` + 1)"
 
 
 @pytest.mark.parametrize(
-    ("expression", "shown"),
+    ("expression", "expected"),
     [
         ("moment", "2024-03-31 03:30:00"),
         ("FLOOR(moment TO DAY)", "2024-03-31 00:00:00"),
@@ -344,12 +350,12 @@ def test_table_api_plus_concatenates_strings():
         ("CAST(TIMESTAMP '2024-03-31 12:00:00' AS TIMESTAMP_LTZ(3))", "2024-03-31 12:00:00"),
     ],
 )
-def test_timestamp_ltz_uses_session_time_zone(expression, shown):
+def test_timestamp_ltz_uses_session_time_zone(expression, expected):
     tables = StreamTableEnvironment.create()
     tables.get_config().set_local_timezone("Europe/Berlin")  # DST starts on this date
     query = f"SELECT {expression} FROM (SELECT TO_TIMESTAMP_LTZ(1711848600, 0) AS moment)"
     (row,) = tables.execute_sql(query).collect()
-    assert str(row[0]) == shown
+    assert str(row[0]) == expected
 
 
 def test_constant_division_by_zero_raises_sql_error():
@@ -493,7 +499,7 @@ def test_create_table_defines_schema():
     """)
     schema = tables.from_path("made").get_schema()
     assert schema.get_field_names() == ["id", "price", "name", "at_"]
-    assert [str(one) for one in schema.get_field_data_types()] == [
+    assert [str(data_type) for data_type in schema.get_field_data_types()] == [
         "BIGINT NOT NULL",
         "DECIMAL(8, 2)",
         "STRING",
@@ -503,27 +509,27 @@ def test_create_table_defines_schema():
 
 def test_unnamed_columns_get_flink_default_names():
     tables = StreamTableEnvironment.create()
-    given = tables.from_elements([(1, "a")], ["n", "s"])
+    table = tables.from_elements([(1, "a")], ["n", "s"])
     largest = udaf(lambda n: n.max(), result_type="BIGINT", func_type="pandas")
-    by_s = given.group_by(given.s)
-    for made, names in [
-        (given.select(given.s, given.n + 1, given.n), ["s", "_c1", "n"]),
-        (given.select(col("*"), given.n + 1), ["n", "s", "_c2"]),
-        (given.add_columns(given.n + 1), ["n", "s", "_c2"]),
-        (given.select(given.n.sum, given.n.max + 1, given.n.max), ["EXPR$0", "_c1", "EXPR$1"]),
-        (by_s.select(given.s, largest(given.n)), ["s", "EXPR$0"]),
+    by_s = table.group_by(table.s)
+    for selected, names in [
+        (table.select(table.s, table.n + 1, table.n), ["s", "_c1", "n"]),
+        (table.select(col("*"), table.n + 1), ["n", "s", "_c2"]),
+        (table.add_columns(table.n + 1), ["n", "s", "_c2"]),
+        (table.select(table.n.sum, table.n.max + 1, table.n.max), ["EXPR$0", "_c1", "EXPR$1"]),
+        (by_s.select(table.s, largest(table.n)), ["s", "EXPR$0"]),
     ]:
-        assert made.get_schema().get_field_names() == names
+        assert selected.get_schema().get_field_names() == names
 
 
 @pytest.mark.parametrize(
-    ("own", "expected_ms"), [("", 7000), (", 'scan.watermark.idle-timeout' = '1 s'", 1000)]
+    ("table_option", "expected_ms"), [("", 7000), (", 'scan.watermark.idle-timeout' = '1 s'", 1000)]
 )
-def test_table_idle_timeout_overrides_global_option(own, expected_ms, tmp_path):
+def test_table_idle_timeout_overrides_global_option(table_option, expected_ms, tmp_path):
     tables = StreamTableEnvironment.create()
     tables.get_config().set("table.exec.source.idle-timeout", "7 s")
     tables.execute_sql(f"""CREATE TABLE t (ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH (
-        'connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = 'csv'{own})""")
+        'connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = 'csv'{table_option})""")
     steps = walk([tables.to_data_stream(tables.from_path("t"))._transformation])
     (spec,) = [step.spec for step in steps if isinstance(step.spec, SourceSpec)]
     assert spec.watermark_strategy.idle_timeout_ms == expected_ms
@@ -539,7 +545,9 @@ def test_flink_tuning_options_are_ignored():
         tables.execute_sql(f"SET '{key}' = '{value}'")
     left, warnings = effective_options(tables.get_config().get_configuration(), {})
     assert "table.optimizer" not in {key.rpartition(".")[0] for key in left}
-    assert any("without table.optimizer.agg-phase-strategy: TWO_PHASE" in one for one in warnings)
+    assert any(
+        "without table.optimizer.agg-phase-strategy: TWO_PHASE" in warning for warning in warnings
+    )
     for key, value in (("table.sql-dialect", "hive"), ("table.exec.legacy-cast-behaviour", "x")):
         with pytest.raises(ConfigurationError, match=key):
             tables.execute_sql(f"SET '{key}' = '{value}'")
@@ -568,9 +576,12 @@ def test_state_ttl_hint_overrides_global_ttl():
 
     def functions(query):
         stream = tables.to_changelog_stream(tables.sql_query(query))
-        specs = [getattr(one, "spec", None) for one in walk([stream._transformation])]
-        found = [getattr(one, "function", None) for one in specs]
-        return {type(one).__name__: one for one in found}
+        specs = [
+            getattr(transformation, "spec", None)
+            for transformation in walk([stream._transformation])
+        ]
+        functions = [getattr(spec, "function", None) for spec in specs]
+        return {type(function).__name__: function for function in functions}
 
     hint = "/*+ BROADCAST(x), STATE_TTL('x' = '1 s') */"
     joined = functions(f"SELECT {hint} x.v, b.v FROM a AS x JOIN b ON x.k = b.k")

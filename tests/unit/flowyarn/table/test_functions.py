@@ -13,9 +13,9 @@ from flowyarn.table.expressions import col
 
 @pytest.fixture(scope="module")
 def tables() -> TableEnvironment:
-    made = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
-    made.get_config().set_local_timezone("UTC")
-    return made
+    tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
+    tables.get_config().set_local_timezone("UTC")
+    return tables
 
 
 def test_percentile_method_accepts_a_list_and_a_frequency(tables: TableEnvironment) -> None:
@@ -61,5 +61,5 @@ def test_quantified_comparison_rejects_several_columns(tables: TableEnvironment)
 def test_sql_function_with_no_reference_result_from_flink_returns_the_expected_value(
     expression: str, value: object, tables
 ) -> None:
-    ((found,),) = tables.execute_sql(f"SELECT {expression}").collect()
-    assert found == value
+    ((actual,),) = tables.execute_sql(f"SELECT {expression}").collect()
+    assert actual == value

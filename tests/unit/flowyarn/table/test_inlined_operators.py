@@ -43,17 +43,17 @@ def rebalanced_edges(stream: DataStream) -> Iterator[str]:
     for step in walk([stream._transformation]):
         if not isinstance(step, OperatorTransformation) or step.parallelism == 1:
             continue  # a single subtask receives the rows of each upstream subtask in order
-        for given in _origins(step):
-            if given.parallelism != step.parallelism:
-                yield f"{given.name} -> {step.name}"
+        for origin in _origins(step):
+            if origin.parallelism != step.parallelism:
+                yield f"{origin.name} -> {step.name}"
 
 
 def _origins(step: Transformation) -> Iterator[OperatorTransformation]:
-    for given in step.inputs:
-        if isinstance(given, OperatorTransformation):
-            yield given
-        elif isinstance(given, UnionTransformation):
-            yield from _origins(given)
+    for upstream in step.inputs:
+        if isinstance(upstream, OperatorTransformation):
+            yield upstream
+        elif isinstance(upstream, UnionTransformation):
+            yield from _origins(upstream)
 
 
 def test_nondeterministic_calc_keys_map_columns_by_their_canonical_form() -> None:
@@ -63,6 +63,6 @@ def test_nondeterministic_calc_keys_map_columns_by_their_canonical_form() -> Non
     query = f"SELECT *, UUID() FROM ({groups} UNION ALL {groups})"
     changes = tables.to_changelog_stream(tables.sql_query(query))
     steps = walk([changes._transformation])
-    (remembers,) = [one for one in steps if (one.uid or "").startswith("Calc-")]
+    (remembers,) = [step for step in steps if (step.uid or "").startswith("Calc-")]
     assert isinstance(remembers, OperatorTransformation)
     assert remembers.keys == (NestedKey((0, 1)),)

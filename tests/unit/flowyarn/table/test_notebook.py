@@ -103,11 +103,11 @@ def test_interrupting_cell_cancels_query(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_streaming_preview_waits_until_job_is_running(monkeypatch: pytest.MonkeyPatch) -> None:
     """A table must not appear empty while its containers are starting or its job is failing."""
     monkeypatch.setattr("flowyarn.table.notebook.PREVIEW_S", 0)
-    asked = iter(["CREATED", "DEPLOYING", "RUNNING"])
+    statuses = iter(["CREATED", "DEPLOYING", "RUNNING"])
 
     class Client:
         def progress(self) -> SimpleNamespace:
-            vertices = [SimpleNamespace(status=next(asked, "RUNNING"))]
+            vertices = [SimpleNamespace(status=next(statuses, "RUNNING"))]
             restarts = [SimpleNamespace(cause="a disk is full")]
             return SimpleNamespace(vertices=vertices, last_restarts=restarts)
 
@@ -120,5 +120,5 @@ def test_streaming_preview_waits_until_job_is_running(monkeypatch: pytest.Monkey
 
     client: Any = Client()
     html = preview(TableResult(FIELDS, rows(), client, with_kinds=True))
-    assert "<td>a</td>" in html and next(asked, None) is None
+    assert "<td>a</td>" in html and next(statuses, None) is None
     assert "the job failed and is being restarted: a disk is full" in html

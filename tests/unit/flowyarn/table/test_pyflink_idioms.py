@@ -75,10 +75,10 @@ def test_descriptor_without_columns_has_no_schema():
 
 
 def test_settings_and_table_config_support_pyflink_accessors():
-    given = Configuration().set_string("execution.runtime-mode", "batch")
-    settings = EnvironmentSettings.from_configuration(given)
+    configuration = Configuration().set_string("execution.runtime-mode", "batch")
+    settings = EnvironmentSettings.from_configuration(configuration)
     assert not settings.is_streaming_mode()
-    assert settings.to_configuration().to_dict() == given.to_dict()
+    assert settings.to_configuration().to_dict() == configuration.to_dict()
     config = TableEnvironment.create(settings).get_config()
     config.set_idle_state_retention(datetime.timedelta(seconds=2))
     assert config.get_min_idle_state_retention_time() == 2000
@@ -86,7 +86,7 @@ def test_settings_and_table_config_support_pyflink_accessors():
     config.set_max_generated_code_length(9)
     assert config.get_max_generated_code_length() == 9
     _, warnings = effective_options(config.get_configuration(), {})
-    assert any("without table.generated-code.max-length" in one for one in warnings)
+    assert any("without table.generated-code.max-length" in warning for warning in warnings)
 
 
 def test_table_environment_supports_only_the_core_function_module():

@@ -63,8 +63,8 @@ def one_row(tables: StreamTableEnvironment) -> Table:
 def test_string_expression_returns_expected_value(
     tables: StreamTableEnvironment, text: str, value: Any
 ) -> None:
-    ((found,),) = one_row(tables).select(text).execute().collect()
-    assert (found, type(found)) == (value, type(value))
+    ((actual,),) = one_row(tables).select(text).execute().collect()
+    assert (actual, type(actual)) == (value, type(value))
 
 
 def test_aliases_and_column_ranges_determine_column_names(tables: StreamTableEnvironment) -> None:

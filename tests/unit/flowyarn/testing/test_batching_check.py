@@ -37,7 +37,7 @@ def play(seed: int) -> None:
     rng = random.Random(seed)
     script = Script().records([rng.randrange(20) for _ in range(30)])
     check_operator(
-        lambda room: OperatorHarness.keyed_process(InPlace(), lambda one: one % 3, room=room),
+        lambda room: OperatorHarness.keyed_process(InPlace(), lambda n: n % 3, room=room),
         script,
         seed,
     )

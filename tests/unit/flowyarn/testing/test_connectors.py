@@ -21,9 +21,9 @@ class ReadNotGiven(_NumberReader):
     """A faulty reader that snapshots its read position instead of its emitted position."""
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
-        for one in self._open:
-            if one.block is not None:
-                one.emitted = len(one.block.batch)
+        for split in self._open:
+            if split.block is not None:
+                split.emitted = len(split.block.batch)
         return super().snapshot_state(checkpoint_id)
 
 
@@ -49,7 +49,7 @@ class Late(Sink, SinkWriter):
     def flush(self, end_of_input: bool) -> None:
         if end_of_input:
             with open(self.path, "a") as file:
-                file.writelines(f"{one}\n" for one in self.waiting)
+                file.writelines(f"{record}\n" for record in self.waiting)
 
 
 def lines(path: Path) -> list[int]:

@@ -56,7 +56,7 @@ def test_folded_stacks_include_milliseconds() -> None:
 def test_svg_frame_width_is_proportional_to_time() -> None:
     picture = ElementTree.fromstring(flame_graph.svg(PROFILE, 5000))
     [calls] = picture.findall(f"{SVG}svg")
-    drawn = {one.findtext(f"{SVG}text"): one for one in calls}
+    drawn = {call.findtext(f"{SVG}text"): call for call in calls}
     assert drawn["a <b> & c;d"].get("width") == "100.0000%"
     waits = drawn["look up (job.py:7)"]
     assert (waits.get("x"), waits.get("width")) == ("50.0000%", "40.0000%")

@@ -67,7 +67,7 @@ def test_jar_options_are_ignored_with_warning(run_cli, capsys):
     assert run_cli("run -j a.jar -C file:///b.jar -C c --python job.py x")[1] == ["x"]
     run_cli("info --jarfile a.jar job.py")
     warnings = capsys.readouterr().err.splitlines()
-    assert [one.partition(" has no effect")[0] for one in warnings] == [
+    assert [warning.partition(" has no effect")[0] for warning in warnings] == [
         "warning: -j a.jar",
         "warning: -C file:///b.jar c",
         "warning: -j a.jar",

@@ -67,7 +67,7 @@ def test_standby_becomes_leader_as_soon_as_the_leader_releases_the_lease() -> No
     async def run() -> None:
         leases = Leases()
         several = {name: candidate(leases, name, NO_EXPIRY) for name in "abc"}
-        waiting = {asyncio.ensure_future(one.win()): name for name, one in several.items()}
+        waiting = {asyncio.ensure_future(lease.win()): name for name, lease in several.items()}
         done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
         assert len(done) == 1 and leases.lease
         [first] = done
@@ -78,10 +78,10 @@ def test_standby_becomes_leader_as_soon_as_the_leader_releases_the_lease() -> No
         done, _ = await asyncio.wait(
             waiting, return_when=asyncio.FIRST_COMPLETED, timeout=DEADLINE_S
         )
-        assert [one.result() for one in done] == [True]  # the new leader had to wait
+        assert [task.result() for task in done] == [True]  # the new leader had to wait
         assert leases.lease["spec"]["leaseTransitions"] >= 1
-        for one in waiting:
-            one.cancel()
+        for task in waiting:
+            task.cancel()
 
     asyncio.run(run())
 

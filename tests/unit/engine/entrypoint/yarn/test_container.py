@@ -53,14 +53,14 @@ def test_task_manager_is_configured_from_container_environment(
     monkeypatch.setenv("FLOW_JOBMANAGER", "master:40000")
     monkeypatch.setenv("FLOW_TM_ID", "taskmanager-1-2")
     shipped = Configuration({"taskmanager.bind-host": "10.0.0.1", "task.time-slice": "5 ms"})
-    own = task_manager.in_container(shipped, YarnContainer.current(ENVIRON))
-    assert own.get(options.JOBMANAGER_ADDRESS) == "master"
-    assert own.get(options.JOBMANAGER_PORT) == 40000
-    assert own.get(options.TASKMANAGER_ID) == "taskmanager-1-2"
-    assert own.get(options.TASKMANAGER_HOST) == "node7"
-    assert own.get(options.TASKMANAGER_BIND_HOST) == "10.0.0.1"
-    assert own.get(options.TIME_SLICE).to_millis() == 5
-    assert own.get(options.TMP_DIRS) == "/local/container"
+    configuration = task_manager.in_container(shipped, YarnContainer.current(ENVIRON))
+    assert configuration.get(options.JOBMANAGER_ADDRESS) == "master"
+    assert configuration.get(options.JOBMANAGER_PORT) == 40000
+    assert configuration.get(options.TASKMANAGER_ID) == "taskmanager-1-2"
+    assert configuration.get(options.TASKMANAGER_HOST) == "node7"
+    assert configuration.get(options.TASKMANAGER_BIND_HOST) == "10.0.0.1"
+    assert configuration.get(options.TIME_SLICE).to_millis() == 5
+    assert configuration.get(options.TMP_DIRS) == "/local/container"
 
 
 def test_task_manager_without_job_manager_address_is_rejected(
@@ -75,17 +75,17 @@ def test_delegation_token_for_an_ip_address_is_copied_for_the_namenode_hostname(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     token = Token(b"", b"who", b"secret", HDFS_KIND, "127.0.0.1:9000")
-    given = tmp_path / "container_tokens"
-    given.write_bytes(Credentials((token,)).to_bytes())
+    token_file = tmp_path / "container_tokens"
+    token_file.write_bytes(Credentials((token,)).to_bytes())
     (tmp_path / "hadoop-conf").mkdir()
     (tmp_path / "hadoop-conf" / "core-site.xml").write_text(
         "<configuration><property><name>fs.defaultFS</name><value>hdfs://localhost:9000/</value>"
         "</property></configuration>"
     )
-    monkeypatch.setenv(FILE_VARIABLE, str(given))
+    monkeypatch.setenv(FILE_VARIABLE, str(token_file))
     container = YarnContainer.current({**ENVIRON, "PWD": str(tmp_path)})
     container._name_tokens()
     assert os.environ[FILE_VARIABLE] == str(tmp_path / "hadoop-tokens")
     assert (tmp_path / "hadoop-tokens").stat().st_mode & 0o777 == 0o600
-    services = [one.service for one in container_credentials().tokens]
+    services = [token.service for token in container_credentials().tokens]
     assert services == ["127.0.0.1:9000", "localhost:9000"]

@@ -48,8 +48,8 @@ class Link:
 @pytest.fixture(autouse=True)
 def container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Simulate a container with tokens provided by YARN."""
-    given = Credentials((token("127.0.0.1:9000"), token("rm", RESOURCE_MANAGER_KIND)))
-    (tmp_path / "tokens").write_bytes(given.to_bytes())
+    credentials = Credentials((token("127.0.0.1:9000"), token("rm", RESOURCE_MANAGER_KIND)))
+    (tmp_path / "tokens").write_bytes(credentials.to_bytes())
     monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
     yield tmp_path
 
@@ -82,12 +82,12 @@ def test_task_managers_receive_tokens_on_connect_and_on_renewal() -> None:
         return link
 
     sent = asyncio.run(run()).sent
-    found = [Credentials.from_bytes(one.hadoop_tokens.credentials) for one in sent]
-    assert [one.tokens[0].identifier for one in found] == [b"0", b"1"]
+    renewed = [Credentials.from_bytes(message.hadoop_tokens.credentials) for message in sent]
+    assert [credentials.tokens[0].identifier for credentials in renewed] == [b"0", b"1"]
     # The ResourceManager token is not sent to TaskManagers.
-    assert {token.kind for one in found for token in one.tokens} == {HDFS_KIND}
-    own = container_credentials()
-    assert [(one.service, one.identifier) for one in own.tokens] == [
+    assert {token.kind for credentials in renewed for token in credentials.tokens} == {HDFS_KIND}
+    current = container_credentials()
+    assert [(token.service, token.identifier) for token in current.tokens] == [
         ("rm", b"old"),
         ("127.0.0.1:9000", b"2"),
         ("localhost:9000", b"2"),
@@ -146,9 +146,9 @@ def test_token_fetch_error_lists_reason_for_each_name_node() -> None:
     answers = [len(refusal).to_bytes(4) + refusal, b"HTTP/1.1 400 Bad Request", b""]
 
     def answer() -> None:
-        for said in answers:
+        for answer in answers:
             with server.accept()[0] as connection:
-                connection.sendall(said)
+                connection.sendall(answer)
                 connection.shutdown(socket.SHUT_WR)
                 while connection.recv(1024):
                     continue
@@ -162,7 +162,7 @@ def test_token_fetch_error_lists_reason_for_each_name_node() -> None:
         ) as caught:
             TokenSource(None, "alice", [three], {}).fetch()
         thread.join()
-    reasons = [one.partition(": ")[2] for one in str(caught.value.detail).split("; ")]
+    reasons = [reason.partition(": ")[2] for reason in str(caught.value.detail).split("; ")]
     assert reasons == [
         "Standby: no",
         "the server is not a NameNode",
@@ -173,5 +173,5 @@ def test_token_fetch_error_lists_reason_for_each_name_node() -> None:
 def test_keytab_is_found_only_if_its_file_was_shipped_to_the_container(container: Path) -> None:
     assert shipped_keytab(container, "alice@X") is None
     (container / "krb5.keytab").touch()
-    found = shipped_keytab(container, "alice@X")
-    assert found is not None and found.principal == "alice@X"
+    keytab = shipped_keytab(container, "alice@X")
+    assert keytab is not None and keytab.principal == "alice@X"

@@ -46,7 +46,7 @@ def spoil(change: Callable[[graph_pb.JobGraph], None]) -> graph_pb.JobGraph:
 
 
 @pytest.mark.parametrize(
-    ("job", "why"),
+    ("job", "reason"),
     [
         (spoil(lambda job: setattr(job, "format_version", 9)), "format 9"),
         (spoil(lambda job: setattr(job, "job_id", "../etc")), "32 hex digits"),
@@ -59,10 +59,10 @@ def spoil(change: Callable[[graph_pb.JobGraph], None]) -> graph_pb.JobGraph:
     ],
     ids=["format", "id", "name", "empty", "twice", "zero", "wide", "edge"],
 )
-def test_invalid_job_graph_is_rejected(job: graph_pb.JobGraph, why: str) -> None:
+def test_invalid_job_graph_is_rejected(job: graph_pb.JobGraph, reason: str) -> None:
     [refusal] = Dispatcher(10, 1_000).handle(Submit(job))
     assert isinstance(refusal, RejectJob)
-    assert why in refusal.reason.message
+    assert reason in refusal.reason.message
 
 
 def test_completed_jobs_are_evicted_beyond_capacity() -> None:

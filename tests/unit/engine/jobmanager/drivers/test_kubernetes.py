@@ -50,20 +50,20 @@ class Listener:
     """A listener that records the driver's notifications."""
 
     def __init__(self) -> None:
-        self.told: list[tuple[str, ...]] = []
+        self.events: list[tuple[str, ...]] = []
 
     def allocated(self, worker_id: str, host: str) -> None:
-        self.told.append(("allocated", worker_id, host))
+        self.events.append(("allocated", worker_id, host))
 
     def ended(self, worker_id: str, reason: str) -> None:
-        self.told.append(("ended", worker_id, reason))
+        self.events.append(("ended", worker_id, reason))
 
     def waits(self, reason: str) -> None:
-        self.told.append(("waits", reason))
+        self.events.append(("waits", reason))
 
     async def hears(self, *words: str) -> None:
         async with asyncio.timeout(10):
-            while words not in self.told:
+            while words not in self.events:
                 await asyncio.sleep(0.005)
 
 
@@ -114,14 +114,17 @@ def test_worker_runs_as_a_pod_owned_by_the_cluster() -> None:
             await until(lambda: "tm-1" in it.api.pods)
             pod = it.api.pods["tm-1"]
             assert pod["metadata"]["ownerReferences"] == [{"name": "mine"}]
-            variables = {one["name"]: one["value"] for one in pod["spec"]["containers"][0]["env"]}
+            variables = {
+                variable["name"]: variable["value"]
+                for variable in pod["spec"]["containers"][0]["env"]
+            }
             assert variables == {"A": "1", "FLOW_JOBMANAGER": "10.0.0.1:6123", "FLOW_TM_ID": "tm-1"}
             it.api.events.put(("MODIFIED", pod_at("tm-1", "n1")))
             await it.listener.hears("allocated", "tm-1", "n1")
             it.driver.release("tm-1")
             await until(lambda: it.api.deleted == ["tm-1"])
             it.api.events.put(("DELETED", pod_at("tm-1")))
-            assert not [one for one in it.listener.told if one[0] == "ended"]
+            assert not [event for event in it.listener.events if event[0] == "ended"]
 
     asyncio.run(run())
 
@@ -132,8 +135,8 @@ def test_unschedulable_pod_message_is_reported_as_the_waiting_reason() -> None:
             it.driver.request("tm-1")
             await until(lambda: "tm-1" in it.api.pods)
             unscheduled = {"type": "PodScheduled", "status": "False"}
-            why = "0/3 nodes are available: 3 Insufficient memory. preemption: none"
-            pending = pod_at("tm-1", conditions=[{**unscheduled, "message": why}])
+            reason = "0/3 nodes are available: 3 Insufficient memory. preemption: none"
+            pending = pod_at("tm-1", conditions=[{**unscheduled, "message": reason}])
             it.api.events.put(("MODIFIED", pending))
             short = "cannot schedule the pod: 0/3 nodes are available: 3 Insufficient memory"
             await it.listener.hears("waits", short)
@@ -155,15 +158,15 @@ def test_driver_reports_the_pod_exit_reason_of_a_lost_task_manager(told_first: b
             if told_first:
                 it.api.events.put(end)
                 await it.listener.hears("ended", "tm-1", "ended with exit code 3: error: no disk")
-                said = await it.driver.explain("tm-1")
+                explanation = await it.driver.explain("tm-1")
             else:
                 asking = asyncio.ensure_future(it.driver.explain("tm-1"))
                 await asyncio.sleep(0)
                 it.api.events.put(end)
-                said = await asking
-            assert said == "ended with exit code 3: error: no disk"
+                explanation = await asking
+            assert explanation == "ended with exit code 3: error: no disk"
             await until(lambda: it.api.deleted == ["tm-1"])
-            assert await it.driver.explain("tm-1") == said
+            assert await it.driver.explain("tm-1") == explanation
             assert await it.driver.explain("another") == ""
 
     asyncio.run(run())

@@ -52,7 +52,7 @@ class Listener:
 
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
-    ("said", "explained"),
+    ("answers", "explained"),
     [
         pytest.param(["", "", "", MEMORY], MEMORY, id="a busy node notices late"),
         pytest.param([""] * 100, "", id="it lives"),
@@ -60,14 +60,14 @@ class Listener:
     ],
 )
 def test_driver_polls_the_node_manager_for_the_container_exit_reason(
-    monkeypatch: pytest.MonkeyPatch, said: list[str | None], explained: str
+    monkeypatch: pytest.MonkeyPatch, answers: list[str | None], explained: str
 ) -> None:
     late_s = 0.0
 
     def a_second_later(node_http: str, container_id: str) -> str | None:
         nonlocal late_s
         late_s += 1
-        return said.pop(0)
+        return answers.pop(0)
 
     async def run() -> None:
         loop = asyncio.get_running_loop()

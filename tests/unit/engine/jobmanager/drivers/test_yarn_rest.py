@@ -97,7 +97,7 @@ PROPERTY = "<property><name>yarn.{}</name><value>{}</value></property>"
 def test_resource_manager_addresses_are_read_from_yarn_site(
     tmp_path: Path, values: dict[str, str], addresses: list[str]
 ) -> None:
-    text = "".join(PROPERTY.format(*one) for one in values.items())
+    text = "".join(PROPERTY.format(*item) for item in values.items())
     (tmp_path / "yarn-site.xml").write_text(SITE.format(text))
     assert yarn_rest.resource_managers(str(tmp_path)) == addresses
 

@@ -29,9 +29,9 @@ def settings(job: Configuration, **cluster: str) -> JobCheckpointSettings | None
 
 
 def test_job_without_an_interval_takes_checkpoints_on_demand() -> None:
-    made = settings(Configuration(), execution_checkpointing_interval="1 s")
-    assert made is not None and made.enabled and made.on_demand
-    assert not made.schedule.interval_ms
+    resolved = settings(Configuration(), execution_checkpointing_interval="1 s")
+    assert resolved is not None and resolved.enabled and resolved.on_demand
+    assert not resolved.schedule.interval_ms
 
 
 def test_settings_reflect_the_checkpoint_config() -> None:
@@ -44,29 +44,34 @@ def test_settings_reflect_the_checkpoint_config() -> None:
         ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
     )
     config.set_checkpoint_storage_dir("file:///data")
-    made = settings(job)
-    assert made is not None
-    assert made.schedule == CheckpointSettings(3000, 2000, 50, 4)
-    assert not made.exactly_once and made.shared
-    assert made.retention is ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
-    assert made.directory == f"/data/{'1' * 32}" and made.parent == ""
+    resolved = settings(job)
+    assert resolved is not None
+    assert resolved.schedule == CheckpointSettings(3000, 2000, 50, 4)
+    assert not resolved.exactly_once and resolved.shared
+    assert resolved.retention is ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
+    assert resolved.directory == f"/data/{'1' * 32}" and resolved.parent == ""
 
 
 def test_checkpoint_directory_defaults_to_the_cluster_setting() -> None:
     job = Configuration({"execution.checkpointing.interval": "1 s"})
-    made = settings(job, execution_checkpointing_dir="hdfs://nn/checkpoints")
+    resolved = settings(job, execution_checkpointing_dir="hdfs://nn/checkpoints")
     assert (
-        made is not None and made.directory == f"hdfs://nn/checkpoints/{'1' * 32}" and made.shared
+        resolved is not None
+        and resolved.directory == f"hdfs://nn/checkpoints/{'1' * 32}"
+        and resolved.shared
     )
-    made = settings(job, execution_checkpointing_dir="here")
-    assert made is not None and made.directory == f"{Path.cwd()}/here/{'1' * 32}"
+    resolved = settings(job, execution_checkpointing_dir="here")
+    assert resolved is not None and resolved.directory == f"{Path.cwd()}/here/{'1' * 32}"
 
 
 def test_state_is_sent_to_the_job_manager_if_no_shared_checkpoint_directory_is_set() -> None:
-    made = settings(Configuration({"execution.checkpointing.interval": "1 s"}))
-    assert made is not None and not made.shared
-    assert made.inline_bytes_max == 5 << 20
-    assert (made.directory, made.parent) == (f"/tmp/checkpoints/{'1' * 32}", "/tmp/checkpoints")
+    resolved = settings(Configuration({"execution.checkpointing.interval": "1 s"}))
+    assert resolved is not None and not resolved.shared
+    assert resolved.inline_bytes_max == 5 << 20
+    assert (resolved.directory, resolved.parent) == (
+        f"/tmp/checkpoints/{'1' * 32}",
+        "/tmp/checkpoints",
+    )
 
 
 def test_max_state_size_of_job_manager_checkpoint_storage_applies_up_to_a_hard_limit() -> None:
@@ -74,9 +79,9 @@ def test_max_state_size_of_job_manager_checkpoint_storage_applies_up_to_a_hard_l
         job = Configuration()
         storage = JobManagerCheckpointStorage(max_state_size=size)
         CheckpointConfig(job).set_checkpoint_interval(1000).set_checkpoint_storage(storage)
-        made = settings(job, execution_checkpointing_dir="/shared")
-        assert made is not None and not made.shared
-        assert made.inline_bytes_max == expected
+        resolved = settings(job, execution_checkpointing_dir="/shared")
+        assert resolved is not None and not resolved.shared
+        assert resolved.inline_bytes_max == expected
 
 
 def test_batch_mode_ignores_the_checkpoint_interval() -> None:
@@ -89,15 +94,15 @@ def test_batch_mode_ignores_the_checkpoint_interval() -> None:
 def test_restartable_batch_job_takes_a_checkpoint_before_committing() -> None:
     fixed = Configuration({"restart-strategy.type": "fixed-delay"})
 
-    def of(text: str, cluster: Configuration = fixed, kept: bool = False) -> bool:
+    def of(text: str, cluster: Configuration = fixed, is_persistent: bool = False) -> bool:
         job = graph(text)
         job.batch = True
-        made = checkpoint_settings(cluster, job, TEMPORARY, kept)
-        assert made is None or (made.enabled and not made.schedule.interval_ms)
-        return made is not None
+        resolved = checkpoint_settings(cluster, job, TEMPORARY, is_persistent)
+        assert resolved is None or (resolved.enabled and not resolved.schedule.interval_ms)
+        return resolved is not None
 
     assert of("source -HASH-> commit!")
-    assert of("source -HASH-> commit!", Configuration(), kept=True)
+    assert of("source -HASH-> commit!", Configuration(), is_persistent=True)
     assert not of("source -HASH-> commit!", Configuration()), "the job never restarts"
     assert not of("source -HASH-> sink"), "the sink writes immediately"
     assert not of("source -HASH-> collect"), "the client already has partial results"

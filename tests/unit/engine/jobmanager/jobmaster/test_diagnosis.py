@@ -36,7 +36,7 @@ def findings(job: JobStats) -> list[Finding]:
 
 
 def rules(job: JobStats) -> list[str]:
-    return [one.rule for one in findings(job)]
+    return [finding.rule for finding in findings(job)]
 
 
 # --------------------------------------------------------------------------------- event time
@@ -60,29 +60,29 @@ def joined(north: SubtaskStats, south: SubtaskStats, last: SubtaskStats = WINDOW
 
 
 def test_stalled_event_time_warning_names_the_source_that_emits_no_records() -> None:
-    [found] = findings(joined(source(900, 0), source(500, 6, records_since_ms=ago(6))))
-    assert found.rule == "event-time"
-    assert found.sentence == (
+    [finding] = findings(joined(source(900, 0), source(500, 6, records_since_ms=ago(6))))
+    assert finding.rule == "event-time"
+    assert finding.sentence == (
         "Event time has stalled for 6 min: waiting for south, which emits no records"
     )
-    assert "with_idleness" in found.advice
-    assert found.since_ms == ago(6)
+    assert "with_idleness" in finding.advice
+    assert finding.since_ms == ago(6)
 
 
 def test_stalled_event_time_warning_names_the_source_without_watermarks() -> None:
-    [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(6))))
-    assert found.sentence.endswith("for 6 min: waiting for south, which emits no records")
-    [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(0))))
-    assert found.sentence.endswith("south, which emits records but no watermarks")
-    assert "assign a WatermarkStrategy" in found.advice
+    [finding] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(6))))
+    assert finding.sentence.endswith("for 6 min: waiting for south, which emits no records")
+    [finding] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(0))))
+    assert finding.sentence.endswith("south, which emits records but no watermarks")
+    assert "assign a WatermarkStrategy" in finding.advice
 
 
 def test_stalled_event_time_warning_names_a_downstream_watermark_assigner() -> None:
     job = joined(source(900, 0), source(None, 60))
     north, south, between, window = job.vertices
     stamped = replace(between, subtasks=(source(500, 6),))
-    [found] = findings(replace(job, vertices=(north, south, stamped, window)))
-    assert "waiting for map, " in found.sentence
+    [finding] = findings(replace(job, vertices=(north, south, stamped, window)))
+    assert "waiting for map, " in finding.sentence
 
 
 def counted(*subtasks: SubtaskStats) -> JobStats:
@@ -93,12 +93,12 @@ def counted(*subtasks: SubtaskStats) -> JobStats:
 
 def test_stalled_event_time_warning_names_a_source_subtask_whose_watermark_is_stuck() -> None:
     still = source(500, 6, records_since_ms=ago(0))
-    [found] = findings(joined(source(900, 0), still))
-    assert "south, whose records do not advance the watermark" in found.sentence
-    [found] = findings(counted(source(900, 0), still, source(950, 0)))
-    assert "waiting for events (2/3), whose records" in found.sentence
-    [found] = findings(counted(still))
-    assert "a split may be idle" in found.sentence, "such as a topic partition"
+    [finding] = findings(joined(source(900, 0), still))
+    assert "south, whose records do not advance the watermark" in finding.sentence
+    [finding] = findings(counted(source(900, 0), still, source(950, 0)))
+    assert "waiting for events (2/3), whose records" in finding.sentence
+    [finding] = findings(counted(still))
+    assert "a split may be idle" in finding.sentence, "such as a topic partition"
     assert not rules(counted(replace(still, watermark_since_ms=ago(4)))), "files may be unordered"
 
 
@@ -147,23 +147,25 @@ SLOW = SubtaskStats(busy=0.98, records=50)
 
 
 def test_bottleneck_is_the_first_vertex_without_backpressure() -> None:
-    [found] = findings(line(WAITS, SLOW))
-    assert found.rule == "bottleneck"
-    assert found.sentence == "score has been causing backpressure for 7 min: subtask 0 is 98% busy"
-    assert "flow rescale" in found.advice
-    assert found.since_ms == ago(7)
+    [finding] = findings(line(WAITS, SLOW))
+    assert finding.rule == "bottleneck"
+    assert (
+        finding.sentence == "score has been causing backpressure for 7 min: subtask 0 is 98% busy"
+    )
+    assert "flow rescale" in finding.advice
+    assert finding.since_ms == ago(7)
 
 
 def test_data_skew_warning_names_the_busiest_subtask_and_its_share_of_the_records() -> None:
     rest = SubtaskStats(busy=0.01, records=1)
-    [found] = findings(line(WAITS, rest, SLOW, rest, keyed=True))
-    assert found.sentence.endswith(
+    [finding] = findings(line(WAITS, rest, SLOW, rest, keyed=True))
+    assert finding.sentence.endswith(
         "subtask 1 is 98% busy and receives 96% of the records: a few keys dominate"
     )
-    [found] = findings(line(WAITS, rest, SLOW, rest))
-    assert "rebalance" in found.advice
-    [found] = findings(line(WAITS, SLOW, SLOW, SLOW, keyed=True))
-    assert "of the records" not in found.sentence
+    [finding] = findings(line(WAITS, rest, SLOW, rest))
+    assert "rebalance" in finding.advice
+    [finding] = findings(line(WAITS, SLOW, SLOW, SLOW, keyed=True))
+    assert "of the records" not in finding.sentence
 
 
 @pytest.mark.parametrize(
@@ -188,8 +190,10 @@ def test_bottleneck_is_not_reported_without_lasting_backpressure_from_a_busy_ope
 
 def failed(*errors: tuple[str, str, float], restarts: int = 0) -> JobStats:
     """Return stats of a job that restarted for each `(error, record, minutes ago)`."""
-    told = tuple(ErrorStats(what, record, ago(minutes)) for what, record, minutes in errors)
-    return JobStats(NOW, None, restarts or len(told), told)
+    error_stats = tuple(
+        ErrorStats(message, record, ago(minutes)) for message, record, minutes in errors
+    )
+    return JobStats(NOW, None, restarts or len(error_stats), error_stats)
 
 
 PRICE = "ValueError (order_import.py, line 15)"
@@ -197,15 +201,15 @@ PRICE = "ValueError (order_import.py, line 15)"
 
 def test_repeated_error_warning_states_whether_the_same_record_failed_each_time() -> None:
     same = [(PRICE, "order=1000", minutes) for minutes in (3.0, 2.0, 1.0)]
-    [found] = findings(failed(*same))
-    assert found.sentence == (
+    [finding] = findings(failed(*same))
+    assert finding.sentence == (
         f"Restarted 3 times for the same error: {PRICE}, with the same record each time"
     )
-    assert "1000" not in found.sentence + found.advice, "record contents are private"
-    [found] = findings(failed(("KeyError", "", 4), *same, restarts=20))
-    assert found.sentence.startswith("Restarted 20 times, 3 of the last 4 for the same error")
-    [found] = findings(failed(*same[:2], (PRICE, "order=7", 1)))
-    assert "same record" not in found.sentence
+    assert "1000" not in finding.sentence + finding.advice, "record contents are private"
+    [finding] = findings(failed(("KeyError", "", 4), *same, restarts=20))
+    assert finding.sentence.startswith("Restarted 20 times, 3 of the last 4 for the same error")
+    [finding] = findings(failed(*same[:2], (PRICE, "order=7", 1)))
+    assert "same record" not in finding.sentence
 
 
 def test_repeated_error_warning_requires_three_recent_identical_errors() -> None:
@@ -233,9 +237,9 @@ def test_repeated_error_warning_requires_three_recent_identical_errors() -> None
 def test_overdue_checkpoint_is_reported(
     runs: float, figures: CheckpointStats | None, end: str | None
 ) -> None:
-    found = findings(JobStats(NOW, ago(runs), checkpoints=figures))
-    told = [f"No checkpoint has completed for {end}"] if end else []
-    assert [one.sentence for one in found] == told
+    results = findings(JobStats(NOW, ago(runs), checkpoints=figures))
+    expected = [f"No checkpoint has completed for {end}"] if end else []
+    assert [finding.sentence for finding in results] == expected
 
 
 # ------------------------------------------------------------------------ backlog and state growth
@@ -243,21 +247,21 @@ def test_overdue_checkpoint_is_reported(
 
 def reading(pending: float, least: float, since: float, records: float = 100) -> JobStats:
     """Return stats of a source whose backlog was smallest `since` minutes ago."""
-    one = SubtaskStats(
+    first = SubtaskStats(
         records=records, pending=pending, least_pending=least, least_pending_ms=ago(since)
     )
     other = SubtaskStats(records=records, pending=3, least_pending=3, least_pending_ms=NOW)
-    return JobStats(NOW, ago(60), vertices=(vertex("orders", one, other),))
+    return JobStats(NOW, ago(60), vertices=(vertex("orders", first, other),))
 
 
 def test_growing_source_backlog_is_reported() -> None:
-    [found] = findings(reading(90_000, 30_000, since=20))
-    assert found.rule == "falls-behind" and found.since_ms == ago(20)
-    told = (
+    [finding] = findings(reading(90_000, 30_000, since=20))
+    assert finding.rule == "falls-behind" and finding.since_ms == ago(20)
+    expected = (
         "orders has been falling behind for 20 min: "
         "90,000 records are pending, an increase of 60,000"
     )
-    assert found.sentence == told
+    assert finding.sentence == expected
 
 
 @pytest.mark.parametrize(
@@ -274,13 +278,13 @@ def test_source_that_keeps_up_is_not_reported(job: JobStats) -> None:
 
 
 def grown(*mebibytes: int) -> JobStats:
-    return JobStats(NOW, ago(60), state_bytes=tuple(one << 20 for one in mebibytes))
+    return JobStats(NOW, ago(60), state_bytes=tuple(size_mib << 20 for size_mib in mebibytes))
 
 
 def test_state_growing_for_a_day_is_reported() -> None:
-    [found] = findings(grown(*range(1000, 2800, 200)))
-    assert found.rule == "state-grows"
-    assert found.sentence == ("State has grown continuously for 1 d, from 1,000 to 2,600 MiB")
+    [finding] = findings(grown(*range(1000, 2800, 200)))
+    assert finding.rule == "state-grows"
+    assert finding.sentence == ("State has grown continuously for 1 d, from 1,000 to 2,600 MiB")
 
 
 @pytest.mark.parametrize(

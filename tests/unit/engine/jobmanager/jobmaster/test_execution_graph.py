@@ -33,7 +33,7 @@ def test_attempt_ids_are_unique_across_leaders() -> None:
         for subtask in ExecutionGraph(graph("source*3"), epoch, 0).subtasks()
     }
     assert len(ids) == 6
-    assert all(len(one) == 32 for one in ids)
+    assert all(len(attempt_id) == 32 for attempt_id in ids)
 
 
 def test_reports_from_prior_attempts_are_ignored() -> None:

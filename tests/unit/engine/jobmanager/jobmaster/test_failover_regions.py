@@ -25,10 +25,15 @@ def test_failover_region_contains_the_connected_subtasks(
     job: str, failed: str, region: str | None
 ) -> None:
     executions = ExecutionGraph(graph(job), "e1", 0)
-    names = {f"{one.vertex.name}/{one.subtask_index}": one for one in executions.subtasks()}
-    found = region_of(executions, [names[failed]])
+    names = {
+        f"{subtask.vertex.name}/{subtask.subtask_index}": subtask
+        for subtask in executions.subtasks()
+    }
+    restarted = region_of(executions, [names[failed]])
     if region is None:
-        assert found is None
+        assert restarted is None
     else:
-        assert found is not None
-        assert {name for name, one in names.items() if one in found} == set(region.split())
+        assert restarted is not None
+        assert {name for name, attempt_id in names.items() if attempt_id in restarted} == set(
+            region.split()
+        )

@@ -42,8 +42,8 @@ class Watched:
 
     def tasks(self) -> list[str]:
         """Return the names of the current attempts, such as "count/1#0"."""
-        current = [one.current.attempt.id for one in self.master.executions.subtasks()]
-        return [self.driver.name(one) for one in current]
+        current = [subtask.current.attempt.id for subtask in self.master.executions.subtasks()]
+        return [self.driver.name(attempt_id) for attempt_id in current]
 
     def report_state(self, state: str, *tasks: str) -> None:
         for task in tasks:
@@ -59,7 +59,7 @@ class Watched:
         """Advance the clock by one minute, examine the job and return the findings."""
         self.now += MINUTE
         self.examiner.examine([self.master], self.now)
-        return [one.sentence for one in self.master.findings]
+        return [finding.sentence for finding in self.master.findings]
 
     def looks(self, minutes: int) -> list[list[str]]:
         return [self.look() for _ in range(minutes)]
@@ -131,8 +131,8 @@ def test_bottleneck_is_not_reported_while_the_backlog_shrinks() -> None:
         job.report("clicks/0", {**WAITS, "Source__clicks.pendingRecords": pending})
         assert job.look() == []
     job.report("clicks/0", {**WAITS, "Source__clicks.pendingRecords": 91})
-    [found] = job.look()
-    assert found.startswith("count has been causing backpressure for 10 min")
+    [finding] = job.look()
+    assert finding.startswith("count has been causing backpressure for 10 min")
 
 
 def test_source_lag_duration_is_measured_from_the_time_its_backlog_was_smallest() -> None:
@@ -141,9 +141,11 @@ def test_source_lag_duration_is_measured_from_the_time_its_backlog_was_smallest(
         pending = 5000 - 500 * minute if minute < 10 else 500 * (minute - 9)
         values = {"Source__clicks.pendingRecords": pending, "numRecordsInPerSecond": 50.0}
         job.report("clicks/0", values)
-        [found] = job.look() or [""]
-        assert bool(found) is (minute >= 25), minute
-    assert found.startswith("clicks has been falling behind for 29 min: 15,000 records are pending")
+        [finding] = job.look() or [""]
+        assert bool(finding) is (minute >= 25), minute
+    assert finding.startswith(
+        "clicks has been falling behind for 29 min: 15,000 records are pending"
+    )
 
 
 def test_state_size_is_sampled_every_three_hours() -> None:
@@ -161,8 +163,8 @@ def test_source_without_a_backlog_metric_counts_as_catching_up_if_its_watermark_
     job.report("count/0", WORKS)
     for minute in range(8):
         job.report("clicks/0", WAITS, output_watermark=minute * speed * MINUTE)
-        found = job.look()
-    assert (found == []) is catches_up
+        sentences = job.look()
+    assert (sentences == []) is catches_up
 
 
 @pytest.mark.parametrize("metric", ["watermark", "backlog", "backpressure", "busy time"])
@@ -199,12 +201,12 @@ def test_finished_subtasks_cause_no_health_warnings() -> None:
 def test_stalled_watermark_is_reported_while_other_subtasks_advance() -> None:
     job = Watched("clicks*2 -HASH-> count*1")
     job.report("count/0", awaits_event_time=True)
-    found = []
+    by_minute = []
     for minute in range(1, 4):
         job.report("clicks/0", output_watermark=minute, records_out=minute)
-        found.append(job.look())
-    told = "Event time has stalled for {} min: waiting for clicks (2/2), which emits no records"
-    assert found == [[], [told.format(1)], [told.format(2)]]
+        by_minute.append(job.look())
+    template = "Event time has stalled for {} min: waiting for clicks (2/2), which emits no records"
+    assert by_minute == [[], [template.format(1)], [template.format(2)]]
     job.report("clicks/1", output_idle=True)
     job.report("clicks/0", output_watermark=9, records_out=9)
     assert job.look() == []
@@ -228,7 +230,7 @@ def test_job_restart_clears_health_warnings() -> None:
 
 def restarted(job: Watched, causes: Iterable[pb.Failure]) -> list[str]:
     """Return the findings after one restart for each of `causes`."""
-    job.master.failures.restart_causes = [FailureRecord(one, MINUTE, "") for one in causes]
+    job.master.failures.restart_causes = [FailureRecord(cause, MINUTE, "") for cause in causes]
     job.master.restarts = len(job.master.failures.restart_causes)
     return job.look()
 
@@ -237,8 +239,8 @@ def test_repeated_error_warning_omits_record_contents() -> None:
     trace = 'Traceback:\n  File "/home/me/job.py", line 12, in price\nValueError: secret\n'
     raised = pb.Failure(error_class="ValueError", message="secret", traceback=trace)
     raised.detail = "in operator Map, called with ('secret',)"
-    [told] = restarted(Watched(), [raised] * 3)
-    assert told == (
+    [sentence] = restarted(Watched(), [raised] * 3)
+    assert sentence == (
         "Restarted 3 times for the same error: ValueError (job.py, line 12), with the same record "
         "each time"
     )
@@ -252,9 +254,9 @@ def test_overdue_checkpoint_warning_names_the_pending_subtask() -> None:
     for line in ("next", "storage made 1", "clicks/0 has 1"):
         job.driver.run(line)
     assert job.look() == []
-    [told] = job.look()
+    [sentence] = job.look()
     assert (
-        told == "No checkpoint has completed for 1 min: "
+        sentence == "No checkpoint has completed for 1 min: "
         "the pending checkpoint is waiting for count (1/1)"
     )
 
@@ -271,8 +273,8 @@ def test_finished_job_has_no_health_warnings() -> None:
 def test_late_records_are_reported_while_they_keep_arriving() -> None:
     job = Watched()
 
-    def report(late: int, taken: int) -> list[str]:
-        job.report("count/0", {"Window.numLateRecordsDropped": late}, records_in=taken)
+    def report(late: int, records_in: int) -> list[str]:
+        job.report("count/0", {"Window.numLateRecordsDropped": late}, records_in=records_in)
         return job.look()
 
     assert report(0, 1_000_000) == []

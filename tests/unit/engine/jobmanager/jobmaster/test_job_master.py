@@ -78,14 +78,14 @@ def test_checkpoint_timeout_shows_the_traceback_of_the_blocking_function() -> No
     master = driver.master
     assert master is not None and master.failures.root is not None
     for index in (0, 1):  # Subtask 0 has acknowledged the checkpoint.
-        told = driver.report(f"sum/{index} CANCELED")
+        event = driver.report(f"sum/{index} CANCELED")
         where = f'Traceback:\n  File "job.py", line {index}\nTaskCancelled\n'
-        told.state.failure.CopyFrom(pb.Failure(traceback=where, detail="in operator Sum"))
-        master.handle(told)
-    shown = master.failures.root.failure
-    assert shown.message.endswith("waiting for sum (2/2)")
-    assert shown.traceback == 'Traceback:\n  File "job.py", line 1\n'
-    assert shown.detail == "sum (2/2) was busy in operator Sum"
+        event.state.failure.CopyFrom(pb.Failure(traceback=where, detail="in operator Sum"))
+        master.handle(event)
+    failure = master.failures.root.failure
+    assert failure.message.endswith("waiting for sum (2/2)")
+    assert failure.traceback == 'Traceback:\n  File "job.py", line 1\n'
+    assert failure.detail == "sum (2/2) was busy in operator Sum"
 
 
 def test_job_failure_hint_includes_the_path_of_the_last_checkpoint() -> None:
@@ -193,7 +193,9 @@ class JobDriver:
                 )
                 return jm.SavepointRequested(savepoint, self.now, free_slots=1)
         if first in ("has", "cannot", "ended"):
-            return self.task_message(word, first, [int(one) for one in more.split(",") if one])
+            return self.task_message(
+                word, first, [int(number) for number in more.split(",") if number]
+            )
         return self.report(line)
 
     def stored(self, word: str, more: str) -> StorageResponse:
@@ -237,9 +239,9 @@ class JobDriver:
         else:
             snapshot = TaskSnapshot()
             part = snapshot.operators[attempt.vertex_id]
-            for one in checkpoints:
-                first_id = one.to_bytes(8, "big") if task.startswith("collect") else b""
-                part.committables.append(first_id + f"{task} at {one}".encode())
+            for checkpoint in checkpoints:
+                first_id = checkpoint.to_bytes(8, "big") if task.startswith("collect") else b""
+                part.committables.append(first_id + f"{task} at {checkpoint}".encode())
             acknowledged = pb.CheckpointAcknowledged(
                 checkpoint_id=checkpoint_id,
                 attempt_id=attempt.id,
@@ -249,11 +251,11 @@ class JobDriver:
         return jm.SlotMessageReceived(resource_id, message, self.now)
 
     def report(self, line: str) -> jm.TaskReported:
-        task, state, *why = line.split(" ", 2)
+        task, state, *cause = line.split(" ", 2)
         attempt, resource_id = self.attempt(task)
-        reason = self.parse_failure(why[0]) if why else None
-        told = pb.TaskState(attempt=attempt, state=pb.ExecutionState.Value(state), failure=reason)
-        return jm.TaskReported(resource_id, told, self.now)
+        reason = self.parse_failure(cause[0]) if cause else None
+        update = pb.TaskState(attempt=attempt, state=pb.ExecutionState.Value(state), failure=reason)
+        return jm.TaskReported(resource_id, update, self.now)
 
     def attempt(self, task: str) -> tuple[pb.ExecutionAttempt, str]:
         """Return a task's current or prior attempt and the ID of its TaskManager."""
@@ -312,9 +314,13 @@ class JobDriver:
                 return f"storage: {self.show_action(command.action)}"
             case jm.StartCoordinators():
                 restored = command.message.restored_checkpoint_id
-                known = [one.restore.decode() for one in command.message.coordinators]
-                known += [x.decode() for c in command.message.coordinators for x in c.committables]
-                after = f" from {restored} with {', '.join(known)}" if restored else ""
+                restored_items = [
+                    coordinator.restore.decode() for coordinator in command.message.coordinators
+                ]
+                restored_items += [
+                    x.decode() for c in command.message.coordinators for x in c.committables
+                ]
+                after = f" from {restored} with {', '.join(restored_items)}" if restored else ""
                 return f"StartCoordinators{after}"
             case jm.ToCoordinators():
                 kind = command.message.WhichOneof("message")
@@ -369,15 +375,17 @@ class JobDriver:
                 return f"trigger {barrier.checkpoint_id}{last} at {tasks}"
             case "notify_checkpoint":
                 notify = message.notify_checkpoint
-                what = "complete" if notify.completed else "off"
-                return f"{notify.checkpoint_id} is {what}"
+                outcome = "complete" if notify.completed else "off"
+                return f"{notify.checkpoint_id} is {outcome}"
             case "end_sources":
                 return f"end {' '.join(map(self.name, message.end_sources.attempt_ids))}"
             case "close_tasks":
                 return f"close {' '.join(map(self.name, message.close_tasks.attempt_ids))}"
             case "snapshot_coordinators":
                 return f"cut for {message.snapshot_coordinators.checkpoint_id}"
-        texts = [text.decode() for one in message.commit.operators for text in one.committables]
+        texts = [
+            text.decode() for operator in message.commit.operators for text in operator.committables
+        ]
         return f"commit {message.commit.checkpoint_id}: {', '.join(texts)}"
 
     def show_action(self, action: StorageAction) -> str:

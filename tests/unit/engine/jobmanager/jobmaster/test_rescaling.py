@@ -9,11 +9,11 @@ from flowyarn_engine.jobmanager.jobmaster.rescaling import parallelism_for, para
 from tests.unit.engine.jobmanager.graphs import graph
 
 
-def parallelisms(text: str, *given: str, parallelism: int = 3) -> list[int]:
-    """Return each vertex's parallelism after rescaling. Vertices in `given` set it explicitly."""
+def parallelisms(text: str, *vertex_names: str, parallelism: int = 3) -> list[int]:
+    """Return each vertex's parallelism after rescaling. `vertex_names` set theirs explicitly."""
     job = graph(text)
     for vertex in job.vertices:
-        vertex.parallelism_set = vertex.name in given
+        vertex.parallelism_set = vertex.name in vertex_names
     return list(rescaled(job, parallelism).values())
 
 
@@ -30,7 +30,7 @@ def test_explicit_parallelism_propagates_along_forward_edges() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "parallelism", "message"),
+    ("vertex_names", "parallelism", "message"),
     [
         (("source", "sum"), 3, "the program sets the parallelism of all its operators"),
         ((), 2, "the job already has parallelism 2"),
@@ -38,10 +38,10 @@ def test_explicit_parallelism_propagates_along_forward_edges() -> None:
     ],
 )
 def test_invalid_rescaling_is_rejected(
-    given: tuple[str, ...], parallelism: int, message: str
+    vertex_names: tuple[str, ...], parallelism: int, message: str
 ) -> None:
     with pytest.raises(StateError, match=message):
-        parallelisms("source*2 -HASH-> sum*2", *given, parallelism=parallelism)
+        parallelisms("source*2 -HASH-> sum*2", *vertex_names, parallelism=parallelism)
 
 
 def test_parallelism_is_limited_by_slots_and_key_groups() -> None:

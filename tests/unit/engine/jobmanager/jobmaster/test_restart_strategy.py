@@ -57,6 +57,6 @@ def test_exponential_delay_respects_the_attempt_limit() -> None:
 
 def test_repeated_failure_without_a_new_checkpoint_is_unrecoverable() -> None:
     repetition = RepeatedFailureDetector()
-    said = [repetition.is_hopeless(at_ms, 7) for at_ms in (0, 2_000, 4_000, 6_000)]
-    assert said == [False, False, False, True]
+    verdicts = [repetition.is_hopeless(at_ms, 7) for at_ms in (0, 2_000, 4_000, 6_000)]
+    assert verdicts == [False, False, False, True]
     assert not repetition.is_hopeless(7_000, 8), "a checkpoint completed in between"

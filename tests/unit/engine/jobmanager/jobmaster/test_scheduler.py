@@ -60,15 +60,17 @@ def deployments(line: str) -> str:
     wiring = TaskDeploymentDescriptorFactory(executions)
     for subtask in executions.subtasks():
         deployment = wiring.of(subtask)
-        own = addresses[slot_of(subtask)].slot_id
-        lines.append(f"{subtask.vertex.name}/{subtask.subtask_index} in {own}")
-        told = addresses if wiring.exchanges else wiring.read_by([subtask])
+        slot_id = addresses[slot_of(subtask)].slot_id
+        lines.append(f"{subtask.vertex.name}/{subtask.subtask_index} in {slot_id}")
+        relevant = addresses if wiring.exchanges else wiring.read_by([subtask])
         producers = Producers()
-        producers.locate(pack("job", [((key.group, key.index), addresses[key]) for key in told]))
+        producers.locate(
+            pack("job", [((key.group, key.index), addresses[key]) for key in relevant])
+        )
         for source in producers.channels(deployment):
             index, edge, channel = source.key
             there, back = source.address, " and back" * source.mutual
-            where = f"{there.slot_id}{back}" if there else own
+            where = f"{there.slot_id}{back}" if there else slot_id
             lines.append(f"  reads {source_of[edge].name}/{index} channel {channel} in {where}")
         for partition in deployment.partitions:
             lines.append(f"  writes {partition.num_channels} channels")

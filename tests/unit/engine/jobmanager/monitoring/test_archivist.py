@@ -45,15 +45,15 @@ def publish(directory: Path, *job_ids: str, **settings: int) -> None:
 def test_each_job_archive_in_the_directory_is_read_only_once(tmp_path: Path) -> None:
     directory = tmp_path / "new" / "directory"
     publish(directory, A, B, A)
-    assert sorted(one.name for one in directory.iterdir()) == [A, B]
+    assert sorted(path.name for path in directory.iterdir()) == [A, B]
     (directory / ("c" * 32)).write_text("something else")
-    found = archived_jobs(str(directory), {})
-    assert sorted(found) == [A, B]
-    assert found[A].respond(f"/jobs/{A}") == {"name": "prices"}
-    assert found[A].respond("/jobs/another") is None
+    jobs = archived_jobs(str(directory), {})
+    assert sorted(jobs) == [A, B]
+    assert jobs[A].respond(f"/jobs/{A}") == {"name": "prices"}
+    assert jobs[A].respond("/jobs/another") is None
     (directory / A).write_text("")
     (directory / B).unlink()
-    assert archived_jobs(str(directory), found) == {A: found[A]}
+    assert archived_jobs(str(directory), jobs) == {A: jobs[A]}
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"archive": []}', '{"archive": [{"path": "/"}]}'])

@@ -22,11 +22,11 @@ def test_compact_storage_of_a_completed_job_preserves_its_rest_responses() -> No
     view = views.job_view(cluster.plane, master, 7)
     ended.add(summary, view)
     master.release_executions()
-    again, line = ended.view(master.job_id, 7), ended.summary(master.job_id, 7)
-    assert again is not None and line is not None
+    job_view, line = ended.view(master.job_id, 7), ended.summary(master.job_id, 7)
+    assert job_view is not None and line is not None
     for shape in (job_responses.job_details, job_responses.execution_result):
-        assert shape(again) == shape(view)
-    for vertex, before in zip(again.vertices, view.vertices, strict=True):
+        assert shape(job_view) == shape(view)
+    for vertex, before in zip(job_view.vertices, view.vertices, strict=True):
         assert job_responses.vertex_details(vertex, 7) == job_responses.vertex_details(before, 7)
     assert job_responses.job_summary(line) == job_responses.job_summary(summary)
     assert line.checkpoints is not None and line.checkpoints.history.last_completed is not None

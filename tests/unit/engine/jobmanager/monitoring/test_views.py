@@ -144,7 +144,7 @@ def test_restart_view_has_the_restored_checkpoint() -> None:
 
     def restored_ids() -> list[int | None]:
         assert job.master is not None
-        return [one.checkpoint_id for one in views.last_restarts(job.master, restores)]
+        return [restart.checkpoint_id for restart in views.last_restarts(job.master, restores)]
 
     for attempt, restored in enumerate((None, 7, 8)):
         job.run(f"source/0#{attempt} FAILED ValueError: bad")

@@ -72,8 +72,8 @@ class ResourceDriver:
             case rm.OfferSlot():
                 return f"{command.job_id}: slot {command.offer.allocation_id} on {command.host}"
             case rm.SlotsGone():
-                gone = ",".join(command.allocation_ids)
-                return f"{command.job_id}: gone {gone} ({command.reason.message})"
+                allocations = ",".join(command.allocation_ids)
+                return f"{command.job_id}: gone {allocations} ({command.reason.message})"
             case rm.FailRequests():
                 return f"{command.job_id}: {command.reason.message}\n  {command.reason.detail}"
             case rm.TaskManagersRequired():

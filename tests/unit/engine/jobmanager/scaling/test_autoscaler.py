@@ -42,7 +42,7 @@ class Job:
 
     def _restart(self) -> None:
         self.began_ms = self.at_ms
-        self.busy = self.held_back = self.taken = 0.0
+        self.busy = self.held_back = self.records_in = 0.0
 
     def work(self, per_s: Callable[[int], float], until_ms: int, slots: int = 100) -> None:
         """Simulate the job until `until_ms`, with `per_s(time_ms)` input records per second."""
@@ -52,7 +52,7 @@ class Job:
             most = self.parallelism * SPEED * SAMPLE_MS / 1000
             done = min(self.pending, most)
             self.pending -= done
-            self.taken += done
+            self.records_in += done
             self.busy += done / most * SAMPLE_MS
             if self.pending:
                 self.held_back += 0.5 * SAMPLE_MS
@@ -70,9 +70,9 @@ class Job:
     def measured(self, slots: int) -> Measured:
         pending = self.pending if self.tells_pending else None
         passed = self.at_ms - self.began_ms
-        held_back, busy, taken = int(self.held_back), int(self.busy), int(self.taken)
-        source = SubtaskLoad("Source", True, 0, passed - held_back, held_back, taken, pending)
-        sink = SubtaskLoad("Sink", False, busy, passed - busy, 0, taken)
+        held_back, busy, records_in = int(self.held_back), int(self.busy), int(self.records_in)
+        source = SubtaskLoad("Source", True, 0, passed - held_back, held_back, records_in, pending)
+        sink = SubtaskLoad("Sink", False, busy, passed - busy, 0, records_in)
         subtasks = (source, *[sink] * self.parallelism)
         return Measured(self.at_ms, self.run, self.parallelism, slots, subtasks)
 

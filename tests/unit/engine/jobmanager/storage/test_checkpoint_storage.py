@@ -70,8 +70,8 @@ def open_storage(tmp_path: Path) -> Iterator[Callable[..., Storage]]:
         return opened[-1]
 
     yield make
-    for one in opened:
-        one.close()
+    for storage in opened:
+        storage.close()
 
 
 def test_new_job_starts_without_state(open_storage: Callable[..., Storage]) -> None:
@@ -139,14 +139,19 @@ def test_new_job_restores_from_a_retained_checkpoint(
     storage.ask(OpenStorage(1, first=True))
     storage.take(7)
     storage.close(keep=True)
-    kept = tmp_path / "all" / "job" / "chk-7"
-    assert [path.name for path in kept.parent.iterdir()] == ["chk-7"]
-    for path in (str(kept), f"{kept}/", f"{kept}/_metadata", str(kept.parent)):
+    checkpoint = tmp_path / "all" / "job" / "chk-7"
+    assert [path.name for path in checkpoint.parent.iterdir()] == ["chk-7"]
+    for path in (
+        str(checkpoint),
+        f"{checkpoint}/",
+        f"{checkpoint}/_metadata",
+        str(checkpoint.parent),
+    ):
         schedule = replace(SETTINGS.schedule, interval_ms=0)
         other = open_storage(savepoint=path, schedule=schedule)
         opened = other.ask(OpenStorage(1, first=True))
         assert isinstance(opened, StorageOpened) and opened.state is not None
-        assert (opened.state.directory, opened.next_id) == (str(kept), 8)
+        assert (opened.state.directory, opened.next_id) == (str(checkpoint), 8)
 
 
 def test_savepoint_outlives_its_job_and_can_be_moved_and_restored(

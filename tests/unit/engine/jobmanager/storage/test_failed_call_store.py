@@ -40,8 +40,8 @@ def test_only_the_latest_failed_function_calls_of_the_latest_jobs_are_retained(
     calls = FailedCalls({"b": b"blob"}.get)
     for number in range(CALLS_MAX + 5):
         calls.add(job(), FailedCall(text=str(number)))
-    kept = [path.read_text() for path in (run_directory / job().job_id / "calls").iterdir()]
-    assert sorted(map(int, kept)) == list(range(5, CALLS_MAX + 5))
+    contents = [path.read_text() for path in (run_directory / job().job_id / "calls").iterdir()]
+    assert sorted(map(int, contents)) == list(range(5, CALLS_MAX + 5))
     for number in range(1, JOBS_MAX + 3):
         calls.add(job(number), FailedCall(text="x"))
     assert len(list(run_directory.iterdir())) == JOBS_MAX

@@ -42,20 +42,20 @@ async def next_leader(
 ) -> tuple[JobManager, JobPersistence]:
     """Start a JobManager that takes over leadership and has no TaskManagers."""
     store = JobStore(LocalFiles(), str(directory / "ha"))
-    kept = JobPersistence(store, store.lead())
+    persistence = JobPersistence(store, store.lead())
     options.setdefault("execution_checkpointing_dir", str(directory / "checkpoints"))
-    configuration = Configuration({key.replace("_", "."): one for key, one in options.items()})
+    configuration = Configuration({key.replace("_", "."): value for key, value in options.items()})
     job_manager = JobManager(
         configuration,
         SystemClock(),
-        epoch=str(kept.epoch),
-        persistence=kept,
+        epoch=str(persistence.epoch),
+        persistence=persistence,
         coordinators=coordinators,
         archivist=Archivist(partial(archived_responses, configuration=configuration)),
     )
     job_manager.start()
     await job_manager.recover(begins_empty=begins_empty)
-    return job_manager, kept
+    return job_manager, persistence
 
 
 async def leave(job_manager: JobManager) -> None:
@@ -81,8 +81,8 @@ def test_job_result_is_available_to_the_next_leader(tmp_path: Path) -> None:
         assert before.root_failure and after.root_failure
         assert after.root_failure.failure.message == before.root_failure.failure.message
         assert job.restarts == before.restarts == 0
-        told = second.archives[JOB].respond(f"/jobs/{JOB}/exceptions")
-        assert told == job_responses.exceptions(before, 16)
+        response = second.archives[JOB].respond(f"/jobs/{JOB}/exceptions")
+        assert response == job_responses.exceptions(before, 16)
         assert not second.ends.outlives_us(JOB)
         await leave(second)
 
@@ -107,9 +107,9 @@ def test_recovered_job_retains_its_start_time_and_failures(tmp_path: Path) -> No
         second._persistence.restarted(master)
         await leave(second)
         third, _ = await next_leader(tmp_path)
-        told = third.job_details(JOB)
-        assert [one.failure.message for one in told.failures] == ["bad"]
-        causes = [one.cause.partition(":")[0] for one in told.last_restarts]
+        details = third.job_details(JOB)
+        assert [failure.failure.message for failure in details.failures] == ["bad"]
+        causes = [restart.cause.partition(":")[0] for restart in details.last_restarts]
         assert causes == ["JobManagerLost", "ValueError", "JobManagerLost"]
         await leave(third)
 
@@ -160,11 +160,11 @@ def test_restarted_cluster_resumes_suspended_jobs_unless_configured_to_start_emp
 
 def test_actions_of_a_former_leader_are_not_persisted(tmp_path: Path) -> None:
     async def scenario() -> None:
-        first, kept = await next_leader(tmp_path)
+        first, persistence = await next_leader(tmp_path)
         await first.submit(graph("source"), {})
         second, _ = await next_leader(tmp_path)
         await first.cancel(JOB)
-        assert isinstance(await asyncio.wait_for(kept.deposed, DEADLINE_S), NotLeaderError)
+        assert isinstance(await asyncio.wait_for(persistence.deposed, DEADLINE_S), NotLeaderError)
         assert (first.job_status(JOB), first.ends.outlives_us(JOB)) == (JobStatus.CANCELED, True)
         with pytest.raises(ClusterError, match="another JobManager has taken over"):
             await first.submit(graph("source", "2" * 32), {})
@@ -191,13 +191,13 @@ def test_former_leader_stops_coordinators_without_cleanup(tmp_path: Path) -> Non
 
         job = graph("source!")
         job.configuration["execution.checkpointing.interval"] = "1 h"
-        first, kept = await next_leader(tmp_path, factory)
+        first, persistence = await next_leader(tmp_path, factory)
         await first.submit(job, {})
         await coordinators(1)
         second, _ = await next_leader(tmp_path, factory)
         await coordinators(2)
         await first.cancel(JOB)
-        await asyncio.wait_for(kept.deposed, DEADLINE_S)
+        await asyncio.wait_for(persistence.deposed, DEADLINE_S)
         await leave(first)
         await second.cancel(JOB)
         while len(hosts[1].messages) < 2:

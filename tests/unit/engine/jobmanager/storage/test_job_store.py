@@ -36,10 +36,10 @@ def test_next_leader_recovers_the_latest_job_graph_with_its_restart_count_and_bl
     first.restarted(job, 4)
     second = leader(tmp_path)
     assert second.job_ids() == [JOB]
-    found = second.read(JOB)
-    assert (found.graph, found.restarts, found.end) == (job, 4, None)
+    stored = second.read(JOB)
+    assert (stored.graph, stored.restarts, stored.end) == (job, 4, None)
     assert second.read_blobs(JOB) == BLOBS
-    assert [one.name for one in (tmp_path / "jobs" / JOB).glob("graph-*")] == ["graph-4"]
+    assert [path.name for path in (tmp_path / "jobs" / JOB).glob("graph-*")] == ["graph-4"]
 
 
 def test_job_store_reads_version_1_format(tmp_path: Path) -> None:
@@ -48,8 +48,8 @@ def test_job_store_reads_version_1_format(tmp_path: Path) -> None:
     data = graph("source").SerializeToString()
     sealed = b"flowyarn job 1\n" + hashlib.sha256(data).digest() + data
     (tmp_path / "jobs" / JOB / "graph-0").write_bytes(sealed)
-    found = store.read(JOB)
-    assert (found.graph, found.past) == (graph("source"), NO_PAST)
+    stored = store.read(JOB)
+    assert (stored.graph, stored.past) == (graph("source"), NO_PAST)
 
 
 def test_job_result_is_retained_until_job_is_removed(tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ def test_deposed_leader_cannot_modify_store(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "content", "why"),
+    ("name", "content", "detail"),
     [
         ("graph-0", b"", "this version of flowyarn cannot read the job graph"),
         ("graph-0", None, "the job graph does not match its checksum"),
@@ -86,7 +86,7 @@ def test_deposed_leader_cannot_modify_store(tmp_path: Path) -> None:
     ],
 )
 def test_corrupt_job_error_reports_path_and_reason(
-    name: str, content: bytes | None, why: str, tmp_path: Path
+    name: str, content: bytes | None, detail: str, tmp_path: Path
 ) -> None:
     store = leader(tmp_path)
     store.keep(graph("source"), BLOBS)
@@ -95,7 +95,7 @@ def test_corrupt_job_error_reports_path_and_reason(
     with pytest.raises(StateError) as caught:
         store.read(JOB)
     assert str(path.parent) in caught.value.message
-    assert caught.value.detail == why
+    assert caught.value.detail == detail
 
 
 def test_reading_directory_without_job_raises_state_error(tmp_path: Path) -> None:

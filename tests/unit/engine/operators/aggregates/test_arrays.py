@@ -32,8 +32,8 @@ class Sums:
         total = aggregate_of(FieldAggregate(kind="sum", field=1))
         self.borrowed = Borrowed([table], AggregateArrays([total], [np.zeros(0, np.int64)]))
 
-    def running(self, keys: list, values: np.ndarray, given: KeyIds | None = None) -> Any:
-        numbers = self.borrowed.number(keys, given)
+    def running(self, keys: list, values: np.ndarray, key_ids: KeyIds | None = None) -> Any:
+        numbers = self.borrowed.number(keys, key_ids)
         if numbers is None:
             return None
         groups = group(numbers, len(self.borrowed.keys))
@@ -45,14 +45,14 @@ def test_sum_of_a_key_is_held_in_numpy_arrays_or_in_keyed_state_but_never_in_bot
     table.put("a", 100)
     table.put("z", 7)
     sums = Sums(table)
-    got = sums.running([pa.array(["a", "b", "a"])], np.array([1, 2, 3]))
-    assert got is not None and got.tolist() == [101, 2, 104]
+    totals = sums.running([pa.array(["a", "b", "a"])], np.array([1, 2, 3]))
+    assert totals is not None and totals.tolist() == [101, 2, 104]
     assert table.entries == {"z": 7}
     cut = sums.borrowed.snapshot()
     sums.borrowed.flush()
     assert table.entries == {"a": 104, "z": 7, "b": 2}
-    got = sums.running([pa.array(["b", "z"])], np.array([1, 1]))
-    assert got is not None and got.tolist() == [3, 8]
+    totals = sums.running([pa.array(["b", "z"])], np.array([1, 1]))
+    assert totals is not None and totals.tolist() == [3, 8]
     sums.borrowed.flush()
     assert list(cut) == [(0, {"a": 104, "b": 2})]
     keys = sorted(table.keys())
@@ -72,8 +72,8 @@ def test_running_sums_support_many_composite_keys() -> None:
             want.append(expected[key])
         columns = [pa.array([key[0] for key in keys]).dictionary_encode()]
         columns.append(pa.array([key[1] for key in keys]))
-        got = sums.running(columns, np.array(values))
-        assert got is not None and got.tolist() == want
+        totals = sums.running(columns, np.array(values))
+        assert totals is not None and totals.tolist() == want
     sums.borrowed.flush()
     assert table.entries == expected
 
@@ -101,10 +101,10 @@ def test_running_sums_use_the_dictionary_encoded_keys_from_the_partitioner() -> 
                 want.append(expected[key])
             keys_and_values = share.columns().columns
             assert share.key_numbers is not None
-            got = sums.running(
+            totals = sums.running(
                 keys_and_values[:1], keys_and_values[1].to_numpy(), share.key_numbers
             )
-            assert got is not None and got.tolist() == want
+            assert totals is not None and totals.tolist() == want
             seen += len(want)
     assert seen > 5000
 

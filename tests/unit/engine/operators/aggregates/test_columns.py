@@ -67,7 +67,7 @@ def test_aggregates_of_skewed_keys_match_for_rows_and_columns(kinds, keys) -> No
     """
     rng = random.Random(keys)
     kind = Types.TUPLE([Types.BOOLEAN(), Types.INT(), Types.DOUBLE()])
-    spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=2) for one in kinds))
+    spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=kind, field=2) for kind in kinds))
     parts = [
         [
             (rng.random() < 0.5, int(rng.paretovariate(0.5)) % keys, rng.random())
@@ -132,7 +132,7 @@ def test_state_snapshots_include_sums_cached_in_numpy_arrays(width: int) -> None
         for count in (3000, 3000, 5, 10, 4000, 2500):
             # The sums of some keys stay 0, which must be stored like any other sum.
             part = [(*(rng.choice("abcdefg") for _ in range(width)), 0) for _ in range(count)]
-            part = [(*one[:-1], rng.randrange(9) if one[0] != "a" else 0) for one in part]
+            part = [(*record[:-1], rng.randrange(9) if record[0] != "a" else 0) for record in part]
             batch = RecordBatch.from_rows(part, type_info=kind)
             if count != 5:
                 batch = RecordBatch.from_columns(batch.columns(), kind)

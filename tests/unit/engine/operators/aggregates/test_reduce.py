@@ -20,16 +20,16 @@ from flowyarn.testing import OperatorHarness, Script, check_operator
     seed=st.integers(0, 1000),
 )
 def test_running_reduce_is_unaffected_by_batching_and_restores(records, seed) -> None:
-    made = Script()
+    events = Script()
     for index, record in enumerate(records):
-        made.record(record, index * 10 if index % 2 else None)
+        events.record(record, index * 10 if index % 2 else None)
         if index % 5 == 4:
-            made.watermark(index)
+            events.watermark(index)
     emitted = check_operator(
         lambda room: OperatorHarness(
             ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1])), keys=(FieldKey((0,)),), room=room
         ),
-        made,
+        events,
         seed,
     )
     sums: dict[str, int] = {}
@@ -98,10 +98,10 @@ def test_nan_values_are_grouped_together_in_nested_keys_and_among_keys_of_mixed_
         for key in keys:
             name = repr(key).replace("Decimal('NaN')", "nan")
             expected[name] = expected.get(name, 0) + 1
-    found: dict[str, int] = {}
+    totals: dict[str, int] = {}
     for key, count in harness.records:
-        found[repr(key).replace("Decimal('NaN')", "nan")] = count
-    assert found == expected
+        totals[repr(key).replace("Decimal('NaN')", "nan")] = count
+    assert totals == expected
 
 
 def test_results_of_earlier_records_are_emitted_before_a_reduce_function_error_is_raised() -> None:

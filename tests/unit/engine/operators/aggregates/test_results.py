@@ -80,19 +80,19 @@ def running(records: list[tuple[str, int]]) -> Iterator[tuple[str, list[int]]]:
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kinds", [("sum",), ("min",), ("max",), KINDS], ids=str)
 @settings(max_examples=60)
-@given(given=extremes(), seed=st.integers(0, 999))
+@given(case=extremes(), seed=st.integers(0, 999))
 def test_running_aggregates_follow_java_overflow_rules_for_extreme_integers(
-    kinds, given, seed
+    kinds, case, seed
 ) -> None:
-    bits, records = given
-    spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=1) for one in kinds))
+    bits, records = case
+    spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=kind, field=1) for kind in kinds))
     emitted = check_operator(
         lambda room: OperatorHarness(spec, keys=(KEY,), room=room),
         Script().records(records),
         seed,
         input_types=[Types.TUPLE([Types.STRING(), INTEGERS[bits]])],
     )
-    assert [one.value for one in emitted if one.kind == "record"] == [
+    assert [element.value for element in emitted if element.kind == "record"] == [
         (key, *(expected(kind, values, bits) for kind in kinds)) for key, values in running(records)
     ]
 
@@ -101,12 +101,12 @@ def test_running_aggregates_follow_java_overflow_rules_for_extreme_integers(
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @settings(max_examples=40)
-@given(given=extremes(), seed=st.integers(0, 999))
+@given(case=extremes(), seed=st.integers(0, 999))
 def test_batch_mode_aggregates_follow_java_overflow_rules_for_extreme_integers(
-    kinds, given, seed
+    kinds, case, seed
 ) -> None:
-    bits, records = given
-    spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=1) for one in kinds))
+    bits, records = case
+    spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=kind, field=1) for kind in kinds))
     kind_of_records = Types.TUPLE([Types.STRING(), INTEGERS[bits]])
     emitted = check_operator(
         lambda room: OperatorHarness(
@@ -117,7 +117,7 @@ def test_batch_mode_aggregates_follow_java_overflow_rules_for_extreme_integers(
         input_types=[kind_of_records],
         compare=lambda emitted: sorted(emitted, key=repr),
     )
-    assert {one.value for one in emitted if one.kind == "record"} == {
+    assert {element.value for element in emitted if element.kind == "record"} == {
         (key, *(expected(kind, values, bits) for kind in kinds))
         for key, values in dict(running(records)).items()
     }
@@ -140,15 +140,15 @@ WINDOWS = {
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @pytest.mark.parametrize("windows", WINDOWS)
 @settings(max_examples=25)
-@given(given=extremes(), seed=st.integers(0, 999))
+@given(case=extremes(), seed=st.integers(0, 999))
 @pytest.mark.slow
 def test_window_aggregates_follow_java_overflow_rules_for_extreme_integers(
-    windows, kinds, given, seed
+    windows, kinds, case, seed
 ) -> None:
     """All records fall into one window (two if sliding) and are interleaved with watermarks."""
-    bits, records = given
+    bits, records = case
     spec = WindowSpec(
-        **WINDOWS[windows], aggregation=tuple(FieldAggregate(kind=one, field=1) for one in kinds)
+        **WINDOWS[windows], aggregation=tuple(FieldAggregate(kind=kind, field=1) for kind in kinds)
     )
     kind_of_records = Types.TUPLE([Types.STRING(), INTEGERS[bits]])
     script = Script()
@@ -167,9 +167,9 @@ def test_window_aggregates_follow_java_overflow_rules_for_extreme_integers(
         (key, *(expected(kind, values, bits) for kind in kinds))
         for key, values in dict(running(records)).items()
     }
-    found = [one.value for one in emitted if one.kind == "record"]
-    assert set(found) == results
-    assert len(found) == len(results) * (2 if windows == "sliding" else 1)
+    values = [element.value for element in emitted if element.kind == "record"]
+    assert set(values) == results
+    assert len(values) == len(results) * (2 if windows == "sliding" else 1)
 
 
 def test_sums_of_untyped_integers_do_not_overflow() -> None:
@@ -209,14 +209,14 @@ def test_float32_aggregates_match_for_rows_and_columns(aggregates) -> None:
     rng = random.Random(3)
     kind = Types.TUPLE([Types.STRING(), Types.FLOAT()])
     rows = [(rng.choice("ab"), array("f", [rng.random() * 1e6])[0]) for _ in range(300)]
-    fields = tuple(FieldAggregate(kind=one, field=1) for one in aggregates)
+    fields = tuple(FieldAggregate(kind=aggregate, field=1) for aggregate in aggregates)
     tumbling = TumblingEventTimeWindows.of(Time.milliseconds(10))
     for spec in (
         AggregateSpec(aggregates=fields),
         WindowSpec(assigner=tumbling, aggregation=fields),
     ):
         first, *others = faces(spec, rows, kind)
-        assert all(one == first for one in others)
+        assert all(other == first for other in others)
         if aggregates == ("sum",):
             assert all(array("f", [value])[0] == value for _, value in first)
 
@@ -226,12 +226,12 @@ def test_result_batches_have_same_type_info_for_rows_and_columns() -> None:
     kind = Types.ROW_NAMED(["word", "n"], [Types.STRING(), Types.INT()])
     several = Types.TUPLE([Types.STRING(), Types.INT(), Types.DOUBLE(), Types.LONG()])
     columns = pa.RecordBatch.from_pydict({"word": ["a"] * 9, "n": pa.array(range(9), pa.int32())})
-    for kinds, made in (
+    for kinds, result_type in (
         (("sum", "avg", "count"), several),
         (("sum",), kind),
         (("avg",), Types.ROW([Types.STRING(), Types.DOUBLE()])),
     ):
-        fields = tuple(FieldAggregate(kind=one, field="n") for one in kinds)
+        fields = tuple(FieldAggregate(kind=kind, field="n") for kind in kinds)
         tumbling = TumblingEventTimeWindows.of(Time.milliseconds(10))
         for spec in (
             AggregateSpec(aggregates=fields),
@@ -246,7 +246,7 @@ def test_result_batches_have_same_type_info_for_rows_and_columns() -> None:
                         batch = RecordBatch(batch.rows(), None, batch.timestamps, type_info=kind)
                     harness.process_batch(batch)
                     harness.end_input()
-                assert {one.type_info for one in emitted} == {made}, (spec, face)
+                assert {element.type_info for element in emitted} == {result_type}, (spec, face)
 
 
 def test_unsigned_columns_widen_to_next_larger_type() -> None:
@@ -319,12 +319,12 @@ def test_aggregates_match_for_rows_and_columns_across_key_and_value_types(window
     kinds = ["min", "max", "count", "min_by", "max_by"]
     if value not in ("string", "boolean", "date"):
         kinds += ["sum", "avg"]
-    record = st.tuples(*(st.sampled_from(VALUES[one][1]) for one in (key, value, key)))
+    record = st.tuples(*(st.sampled_from(VALUES[name][1]) for name in (key, value, key)))
     fields = tuple(
         FieldAggregate(kind=kind, field=1, first=data.draw(st.booleans()))
         for kind in data.draw(st.lists(st.sampled_from(kinds), min_size=1, max_size=3))
     )
-    types = Types.TUPLE([VALUES[one][0] for one in (key, value, key)])
+    types = Types.TUPLE([VALUES[name][0] for name in (key, value, key)])
     spec = WindowSpec(**WINDOWS[windows], aggregation=fields) if windows else None
     records = data.draw(st.lists(record, min_size=3, max_size=30))
     several_keys = data.draw(st.booleans())
@@ -334,5 +334,5 @@ def test_aggregates_match_for_rows_and_columns_across_key_and_value_types(window
         types,
         key=FieldKey((0, 2) if several_keys else (0,)),
     )
-    for one in others:
-        assert list(map(repr, one)) == list(map(repr, first))
+    for other in others:
+        assert list(map(repr, other)) == list(map(repr, first))

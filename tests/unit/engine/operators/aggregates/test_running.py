@@ -62,17 +62,17 @@ def expected(kind: str, field: int, records: list[tuple]) -> list[tuple]:
     tiny=st.booleans(),
 )
 def test_aggregates_match_flink_for_rows_and_columns(records, kind, field, seed, tiny) -> None:
-    made = Script()
+    events = Script()
     for index, record in enumerate(records):
-        made.record(record, index)
+        events.record(record, index)
         if index % 6 == 5:
-            made.watermark(index)
+            events.watermark(index)
     before = running.COLUMN_ROWS_MIN
     running.COLUMN_ROWS_MIN = 1 if tiny else before
     try:
         emitted = check_operator(
             lambda room: OperatorHarness(spec((kind, field)), keys=(FieldKey((0,)),), room=room),
-            made,
+            events,
             seed,
             input_types=[KIND],
         )
@@ -152,8 +152,8 @@ def test_sum_supports_scalar_records_and_callable_keys() -> None:
 
 def test_max_by_breaks_ties_with_first_or_last_record() -> None:
     for first, answer in ((True, "x"), (False, "y")):
-        one = AggregateSpec(aggregates=(FieldAggregate(kind="max_by", field=1, first=first),))
-        with OperatorHarness(one, keys=(FieldKey((0,)),)) as harness:
+        max_by = AggregateSpec(aggregates=(FieldAggregate(kind="max_by", field=1, first=first),))
+        with OperatorHarness(max_by, keys=(FieldKey((0,)),)) as harness:
             harness.process_elements(("a", 3, "x"), ("a", 3, "y"))
             assert harness.records[1][2] == answer
 
@@ -193,7 +193,7 @@ def test_summing_a_non_numeric_field_raises_an_error_that_names_the_aggregate() 
         (Types.TUPLE([Types.STRING()]), [("a",), ("b",)]),
         (Types.DOUBLE(), [math.nan, 1.0]),
     ],
-    ids=lambda one: str(one)[:20],
+    ids=lambda value: str(value)[:20],
 )
 def test_sum_preserves_key_and_field_types_whose_arrow_and_python_representations_differ(
     kind: Any, values: list[Any], count: int
@@ -209,10 +209,11 @@ def test_sum_preserves_key_and_field_types_whose_arrow_and_python_representation
             harness.process_batch(RecordBatch.from_columns(columns_from_rows(rows, types), types))
             harness.process_batch(RecordBatch.from_rows(rows, type_info=types))
             last = {
-                repr([one[field] for field in key if field != 1]): one for one in harness.records
+                repr([record[field] for field in key if field != 1]): record
+                for record in harness.records
             }
-        assert sum(one[1] for one in last.values()) == 2 * count
-        assert {type(one[2]) for one in last.values()} == {type(values[0])}
+        assert sum(record[1] for record in last.values()) == 2 * count
+        assert {type(record[2]) for record in last.values()} == {type(values[0])}
 
 
 @pytest.mark.parametrize("batch_mode", [False, True])

@@ -38,33 +38,33 @@ def waiting(function, ordered=True, room=None, **more) -> OperatorHarness:
 def test_async_results_keep_input_order_if_ordered_and_never_cross_watermarks_if_unordered(
     values, seed, ordered
 ) -> None:
-    made = Script()
+    events = Script()
     for index, value in enumerate(values):
-        made.record(value, index * 10)
+        events.record(value, index * 10)
         if index % 4 == 3:
-            made.watermark(index * 10)
+            events.watermark(index * 10)
 
     def by_watermark(emitted):
         if ordered:
             return emitted
         parts, part = [], []
-        for one in emitted:
-            if one.kind == "watermark":
-                parts.append((sorted(part), one.value))
+        for element in emitted:
+            if element.kind == "watermark":
+                parts.append((sorted(part), element.value))
                 part = []
             else:
-                part.append(one)
+                part.append(element)
         return [*parts, sorted(part)]
 
     emitted = check_operator(
         lambda room: waiting(shuffled, ordered, room),
-        made,
+        events,
         seed,
         compare=by_watermark,
     )
-    found = [e.value for e in emitted if e.kind == "record"]
-    expected = [one for value in values if value % 3 for one in (value, -value)]
-    assert found == expected if ordered else sorted(found) == sorted(expected)
+    results = [e.value for e in emitted if e.kind == "record"]
+    expected = [result for value in values if value % 3 for result in (value, -value)]
+    assert results == expected if ordered else sorted(results) == sorted(expected)
     assert emitted[-1].value == MAX_WATERMARK
 
 
@@ -102,7 +102,17 @@ def test_pending_requests_do_not_block_checkpoint_barriers() -> None:
     second = waiting(shuffled, capacity=1).open(snapshot)
     second.chain.process_status(True)
     second.end_input()
-    assert [one.value for one in second.emitted] == [1, -1, 2, -2, 20, 4, -4, True, MAX_WATERMARK]
+    assert [element.value for element in second.emitted] == [
+        1,
+        -1,
+        2,
+        -2,
+        20,
+        4,
+        -4,
+        True,
+        MAX_WATERMARK,
+    ]
     other = OperatorHarness(second.chain.operators["0" * 32].spec, parallelism=2).open(snapshot)
     other.end_input()
     assert other.records == [1, -1, 2, -2, 4, -4] and other.watermarks == [MAX_WATERMARK]

@@ -38,16 +38,16 @@ class Keyed(KeyedBroadcastProcessFunction):
     seed=st.integers(0, 500),
 )
 def test_both_inputs_share_broadcast_state(steps, seed) -> None:
-    made = Script()
+    events = Script()
     for index, (rule, key, value) in enumerate(steps):
-        made.record((key, value), None, 1 if rule else 0)
+        events.record((key, value), None, 1 if rule else 0)
         if index % 4 == 3:
-            made.watermark(index)
+            events.watermark(index)
     check_operator(
         lambda room: OperatorHarness.broadcast_process(
             Keyed(), [RULES], key=lambda r: r[0], room=room
         ),
-        made,
+        events,
         seed,
         watermarks=False,
     )

@@ -43,12 +43,12 @@ def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def script(records: list[Any]) -> Script:
-    made = Script()
+    events = Script()
     for index, record in enumerate(records):
-        made.record(record, index)
+        events.record(record, index)
         if index % 7 == 6:
-            made.watermark(index - 3)
-    return made
+            events.watermark(index - 3)
+    return events
 
 
 MAPS = [
@@ -200,9 +200,9 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
     mapped = column_functions.ColumnFunction.mapped
 
     def count(self, batch):
-        made = mapped(self, batch)
-        counts.append(0 if made is None else len(batch))
-        return made
+        result = mapped(self, batch)
+        counts.append(0 if result is None else len(batch))
+        return result
 
     monkeypatch.setattr(column_functions.ColumnFunction, "mapped", count)
     yield counts
@@ -294,12 +294,12 @@ def test_vectorization_is_disabled_while_sys_settrace_is_active(counted: list[in
 def test_reduce_shares_state_between_columnar_and_row_batches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    made = []
+    vectorized = []
     reduced = reduce_columns.ColumnReduce.reduced
 
     def count(self, batch):
         result = reduced(self, batch)
-        made.append(result is not None)
+        vectorized.append(result is not None)
         return result
 
     monkeypatch.setattr(reduce_columns.ColumnReduce, "reduced", count)
@@ -314,8 +314,8 @@ def test_reduce_shares_state_between_columnar_and_row_batches(
         ("c", 1, 1.0),
     ]
     assert columns(harness, [("a", 1, 0.0), ("d", 1, 0.0)])[5:] == [("a", 9, 1.25), ("d", 1, 0.0)]
-    assert made == [True, True]
+    assert vectorized == [True, True]
     harness.process_element(("a", 1, 1.0))  # a row moves the state back to the table
     assert harness.records[7:] == [("a", 10, 2.25)]
     assert columns(harness, [("a", 1, 0.0), ("b", 1, 0.0)])[8:] == [("a", 11, 2.25), ("b", 3, 0.5)]
-    assert made == [True, True, True]
+    assert vectorized == [True, True, True]

@@ -87,19 +87,19 @@ class Everything(KeyedProcessFunction):
     seed=st.integers(0, 1000),
 )
 def test_state_and_timers_are_unaffected_by_batching_and_restores(records, seed) -> None:
-    made = Script()
+    events = Script()
     for index, (key, value, stamp) in enumerate(records):
-        made.record((key, value), stamp)
+        events.record((key, value), stamp)
         if index % 3 == 2:
-            made.watermark(index * 3)
+            events.watermark(index * 3)
         if index % 7 == 6:
-            made.time(4)
-    made.time(20)
+            events.time(4)
+    events.time(20)
     check_operator(
         lambda room: OperatorHarness.keyed_process(
             Everything(), lambda r: r[0], room=room, side_outputs=["odd"]
         ),
-        made,
+        events,
         seed,
         side_outputs=["odd"],
     )
@@ -202,14 +202,14 @@ def test_batch_mode_matches_streaming_when_timers_are_set_to_fire_between_record
         for start in range(0, 200, 30):
             piece = payments[start : start + 30]
             history.process_elements(
-                *(one for one, _ in piece), timestamps=[time for _, time in piece]
+                *(record for record, _ in piece), timestamps=[time for _, time in piece]
             )
         history.end_input()
-    said = [
+    outputs = [
         sorted(h.records, key=lambda r: (r[0], r[2], r[1] != "then")) for h in (stream, history)
     ]
-    assert len(said[0]) > 300
-    assert [record[:4] for record in said[1]] == [record[:4] for record in said[0]]
+    assert len(outputs[0]) > 300
+    assert [record[:4] for record in outputs[1]] == [record[:4] for record in outputs[0]]
 
 
 def test_timers_fire_once_in_timestamp_order() -> None:
@@ -328,16 +328,16 @@ def test_two_keyed_inputs_share_state_and_timers(records, seed) -> None:
         def on_timer(self, timestamp, ctx):
             yield "timer", timestamp, self.total.value()
 
-    made = Script()
+    events = Script()
     for index, (first, key, value) in enumerate(records):
-        made.record((key, value), None, 0 if first else 1)
+        events.record((key, value), None, 0 if first else 1)
         if index % 4 == 3:
-            made.watermark(index * 5)
+            events.watermark(index * 5)
     check_operator(
         lambda room: OperatorHarness.co_process(
             Sum(), keys=(lambda r: r[0], lambda r: r[0]), room=room
         ),
-        made,
+        events,
         seed,
         watermarks=False,
     )
@@ -355,7 +355,7 @@ def test_results_yielded_before_a_process_function_raises_are_still_emitted(time
     with pytest.raises(ZeroDivisionError):
         harness.process_batch(RecordBatch.from_rows([1, 0, 2], stamps))
     assert harness.records == [1, 1, 0]
-    times = [one.timestamp for one in harness.emitted]
+    times = [element.timestamp for element in harness.emitted]
     assert times == ([10, 10, 20] if timed else [None] * 3)
 
 

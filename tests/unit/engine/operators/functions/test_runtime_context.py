@@ -8,7 +8,7 @@ from flowyarn_engine.operators.functions.runtime_context import job_parameters
 
 class ContextReporter(MapFunction):
     def open(self, runtime_context):
-        self.told = (
+        self.task_info = (
             runtime_context.get_task_name(),
             runtime_context.get_task_name_with_subtasks(),
             runtime_context.get_index_of_this_subtask(),
@@ -23,7 +23,7 @@ class ContextReporter(MapFunction):
 
     def map(self, value):
         self.counter.inc()
-        return (*self.told, self.counter.get_count())
+        return (*self.task_info, self.counter.get_count())
 
 
 def test_runtime_context_exposes_task_info_parameters_files_and_metrics() -> None:

@@ -37,12 +37,12 @@ numbers = st.lists(
 
 
 def script(records: list[tuple[int, int | None]], watermarks: bool = True) -> Script:
-    made = Script()
+    events = Script()
     for index, (value, stamp) in enumerate(records):
-        made.record(value, stamp)
+        events.record(value, stamp)
         if watermarks and index % 4 == 3:
-            made.watermark(index * 10)
-    return made
+            events.watermark(index * 10)
+    return events
 
 
 class AddOpened(MapFunction):
@@ -170,12 +170,12 @@ def test_chain_reports_name_of_failed_operator() -> None:
 def test_project_operator_selects_fields_from_row_and_columnar_batches() -> None:
     kind = Types.TUPLE([Types.LONG(), Types.STRING(), Types.LONG()])
     out = Types.TUPLE([Types.LONG(), Types.LONG()])
-    made = Script().records([(1, "a", 2), (3, "b", 4)]).watermark(1).record((5, "c", 6))
+    events = Script().records([(1, "a", 2), (3, "b", 4)]).watermark(1).record((5, "c", 6))
     emitted = check_operator(
         lambda room: OperatorHarness(
             ProjectSpec(fields=(2, 0)), output_type=out, convert_output=False, room=room
         ),
-        made,
+        events,
         seed=1,
         input_types=[kind],
     )
@@ -282,7 +282,9 @@ def test_results_of_earlier_records_are_emitted_before_a_user_function_error_is_
     with pytest.raises(AtZero):
         harness.process_batch(RecordBatch.from_rows([5, 6, 0, 7], stamps))
     assert harness.records == [5, 6]
-    assert [one.timestamp for one in harness.emitted] == ([10, 20] if timed else [None, None])
+    assert [element.timestamp for element in harness.emitted] == (
+        [10, 20] if timed else [None, None]
+    )
 
 
 @pytest.mark.parametrize("make", [MapSpec, FilterSpec, FlatMapSpec])

@@ -85,18 +85,25 @@ def harness_of(sink, **options):
 
 def committables_of(snapshot):
     """Return the committables that the task extracts from a snapshot for the coordinator."""
-    pieces = [one for pieces in snapshot.values() for one in pieces]
+    pieces = [piece for pieces in snapshot.values() for piece in pieces]
     return [
-        item for one in pieces if one.state.name == COMMITTABLES_STATE for item in items_of(one)
+        item
+        for piece in pieces
+        if piece.state.name == COMMITTABLES_STATE
+        for item in items_of(piece)
     ]
 
 
 def names(committables):
     """Return the records in committables and in writer state reported to the coordinator."""
-    known = [one.removeprefix(OF_STATE) for one in committables if one.startswith(OF_STATE)]
-    rest = [one for one in committables if not one.startswith(OF_STATE)]
-    return [pickle.loads(one)[0] for one in rest], [
-        item[0] for one in known for item in pickle.loads(one)
+    state_payloads = [
+        committable.removeprefix(OF_STATE)
+        for committable in committables
+        if committable.startswith(OF_STATE)
+    ]
+    rest = [committable for committable in committables if not committable.startswith(OF_STATE)]
+    return [pickle.loads(payload)[0] for payload in rest], [
+        item[0] for payload in state_payloads for item in pickle.loads(payload)
     ]
 
 
@@ -134,7 +141,9 @@ def test_final_committables_wait_for_checkpoint_after_end_of_input():
     assert harness.events == []
     snapshot = harness.snapshot()
     assert names(committables_of(snapshot)) == (["a"], [])
-    assert [one.state.name for one in snapshot["0" * 32]] == [COMMITTABLES_STATE], "no writer state"
+    assert [piece.state.name for piece in snapshot["0" * 32]] == [COMMITTABLES_STATE], (
+        "no writer state"
+    )
     harness.notify_complete()
     assert not committables_of(harness.snapshot())
 
@@ -163,7 +172,7 @@ def test_without_checkpointing_committables_are_sent_to_the_coordinator_at_end_o
     harness.end_input()
     payloads = [payload for _, payload in harness.events]
     assert {payload[:1] for payload in payloads[:-1]} == {MORE} and payloads[-1][:1] == LAST
-    sent = [one for payload in payloads for one in pickle.loads(payload[1:])]
+    sent = [item for payload in payloads for item in pickle.loads(payload[1:])]
     assert names(sent) == (records, [])
     assert world == []
     harness.chain.close()

@@ -105,8 +105,8 @@ def test_sink_accepts_callable():
     harness = OperatorHarness(LegacySinkSpec(function=seen.append))
     with harness:
         harness.process_elements(1, 2)
-        got = harness.chain.operators["0" * 32].spec.function.__self__
-    assert got == [1, 2]
+        collected = harness.chain.operators["0" * 32].spec.function.__self__
+    assert collected == [1, 2]
 
 
 class Collected:
@@ -141,7 +141,7 @@ def test_collect_sink_applies_backpressure_until_the_client_fetches_results():
 
 
 def chunks_of(snapshot):
-    pieces = [one for pieces in snapshot.values() for one in pieces]
+    pieces = [piece for pieces in snapshot.values() for piece in pieces]
     return [cloudpickle_io.loads(chunk[8:]) for piece in pieces for chunk in items_of(piece)]
 
 

@@ -52,7 +52,7 @@ class Events(RichSourceFunction):
 def test_records_watermarks_and_statuses_are_emitted_in_order():
     with harness_of(Events()) as harness:
         run(harness)
-        emitted = [(one.kind, one.value, one.timestamp) for one in harness.emitted]
+        emitted = [(element.kind, element.value, element.timestamp) for element in harness.emitted]
     assert emitted == [
         ("record", "LegacySource (1/1)#0", None),
         ("watermark", 5, None),
@@ -251,8 +251,8 @@ def test_finished_source_function_is_not_started_again_after_restore():
     for index, state, records in ((0, ended, []), (1, running, ["x"])):
         with subtask_of(index, 2, once).open({"0" * 32: state + ended}) as harness:
             assert run(harness).records == records
-            again = harness.snapshot()
-        with subtask_of(index, 2, once).open(again) as harness:
+            snapshot = harness.snapshot()
+        with subtask_of(index, 2, once).open(snapshot) as harness:
             assert run(harness).records == []
 
 

@@ -50,13 +50,13 @@ class CoordinatorContext:
         self.shared = shared
         self.operator_id = operator_id
         self.sent = []
-        self.later = []
+        self.scheduled = []
 
     def send_event(self, subtask_index, payload):
         self.sent.append((subtask_index, payload))
 
     def call_later(self, delay_ms, action):
-        self.later.append((delay_ms, action))
+        self.scheduled.append((delay_ms, action))
 
     def fail_job(self, error):
         raise error
@@ -154,13 +154,13 @@ def test_splits_are_redistributed_on_scale_down():
     emitted = job.records
     states = [harness.snapshot()["0" * 32] for harness in job.subtasks]
     merged = list(chain.from_iterable(states))
-    one = Job(NumberSequenceSource(0, 99))
-    one.coordinator.close()
-    one.coordinator = one.make_coordinator()
-    one.coordinator.start(job.coordinator.snapshot(1))
-    one.subtasks[0] = one.start(0, {"0" * 32: merged})
-    one.run()
-    assert sorted(emitted + one.records) == list(range(100))
+    sequence_job = Job(NumberSequenceSource(0, 99))
+    sequence_job.coordinator.close()
+    sequence_job.coordinator = sequence_job.make_coordinator()
+    sequence_job.coordinator.start(job.coordinator.snapshot(1))
+    sequence_job.subtasks[0] = sequence_job.start(0, {"0" * 32: merged})
+    sequence_job.run()
+    assert sorted(emitted + sequence_job.records) == list(range(100))
 
 
 def test_stopped_source_reports_end_of_input_on_the_next_poll():
@@ -231,7 +231,9 @@ def test_watermark_follows_slowest_split():
     assert harness.watermarks == [49]
     harness.advance_time(400)
     assert harness.watermarks == [49, 69]  # the last split's, as no new split arrived
-    assert [one.timestamp for one in harness.emitted if one.kind == "record"] == harness.records
+    assert [
+        element.timestamp for element in harness.emitted if element.kind == "record"
+    ] == harness.records
 
 
 class OneByOne(BlocksSource):
@@ -278,7 +280,7 @@ def test_idle_split_does_not_hold_back_watermark():
     harness.advance_time(200)
     assert harness.watermarks == [49, 199]
     harness.advance_time(600)
-    assert [one.value for one in harness.emitted if one.kind == "status"] == [True]
+    assert [element.value for element in harness.emitted if element.kind == "status"] == [True]
 
 
 @pytest.mark.parametrize("hybrid", [False, True])
@@ -299,9 +301,9 @@ def test_reader_without_splits_becomes_idle():
     harness = job.subtasks[0]
     job.send_to_readers()  # the split request stays undelivered
     harness.advance_time(1000)
-    assert [(one.kind, one.value) for one in harness.emitted] == [("status", True)]
+    assert [(element.kind, element.value) for element in harness.emitted] == [("status", True)]
     job.poll()  # the reader receives its split
-    assert [one.value for one in harness.emitted] == [True, 100, False]
+    assert [element.value for element in harness.emitted] == [True, 100, False]
 
 
 class Punctuated(WatermarkGenerator):
@@ -318,7 +320,7 @@ def test_punctuated_watermarks_are_interleaved_with_records():
         BlocksSource(((1, 10, 11), (20,))), strategy=WatermarkStrategy.for_generator(Punctuated)
     )
     job.run()
-    emitted = [(one.kind, one.value) for one in job.subtasks[0].emitted]
+    emitted = [(element.kind, element.value) for element in job.subtasks[0].emitted]
     assert emitted == [
         ("record", 1),
         ("record", 10),
@@ -333,7 +335,7 @@ def test_source_emits_no_watermarks_in_batch_mode():
     job = Job(BlocksSource(((1, 10),)), strategy=ascending(), batch=True)
     job.run()
     assert job.subtasks[0].watermarks == []
-    assert [one.timestamp for one in job.subtasks[0].emitted] == [1, 10]
+    assert [element.timestamp for element in job.subtasks[0].emitted] == [1, 10]
 
 
 # ------------------------------------------------------------------------------- alignment
@@ -352,8 +354,8 @@ def let_time_pass(*jobs, by_ms=10):
             harness.advance_time(by_ms)
         job.deliver()
     for job in jobs:
-        later, job.context.later = job.context.later, []
-        for _, action in later:
+        scheduled, job.context.scheduled = job.context.scheduled, []
+        for _, action in scheduled:
             action()
         job.deliver()
 
@@ -421,15 +423,17 @@ def test_watermark_alignment_limits_drift_between_splits_of_the_same_reader():
     while status != PollStatus.END:
         let_time_pass(job)
         harness = job.subtasks[0]
-        assert not [one for one in harness.emitted if one.kind == "status"], "paused is not idle"
+        assert not [element for element in harness.emitted if element.kind == "status"], (
+            "paused is not idle"
+        )
         for _ in range(4):
             status = job.poll(rows=1)
     records = job.records
     assert sorted(records) == sorted([*quick, *steady])
     for index, record in enumerate(records):
         if record % 100 == 0 and record not in records[:index]:  # from the fast split
-            behind = [one for one in records[:index] if one % 100]
-            assert record - max(behind, default=0) <= 150 + 100 + 20
+            earlier = [record for record in records[:index] if record % 100]
+            assert record - max(earlier, default=0) <= 150 + 100 + 20
 
 
 def test_watermark_alignment_fails_if_the_reader_cannot_pause_splits(monkeypatch):
@@ -468,7 +472,7 @@ class TalkingSource(Source):
 class TalkingEnumerator(SplitEnumerator):
     def __init__(self, context):
         self.context = context
-        self.asked = []
+        self.requests = []
 
     def start(self):
         self.context.call_async(lambda: 1 / 0, self.failed)
@@ -477,7 +481,7 @@ class TalkingEnumerator(SplitEnumerator):
         self.error = error
 
     def handle_split_request(self, subtask_index):
-        self.asked.append(subtask_index)
+        self.requests.append(subtask_index)
 
     def handle_source_event(self, subtask_index, event):
         self.context.send_event(subtask_index, event * 2)
@@ -519,9 +523,9 @@ def test_split_enumerator_can_use_custom_source_events_and_call_async():
     assert job.poll() == PollStatus.MORE
     assert job.records == [42]
     assert job.poll() == PollStatus.NOTHING
-    while not job.context.later:  # the thread posts its result within microseconds
+    while not job.context.scheduled:  # the thread posts its result within microseconds
         pass
-    ((delay_ms, action),) = job.context.later
+    ((delay_ms, action),) = job.context.scheduled
     action()
     assert delay_ms == 0
     assert isinstance(job.coordinator._enumerator.error, ZeroDivisionError)
@@ -623,11 +627,11 @@ def settle(job):
 def late_records(harness):
     """Return the records that a reader emitted at or below its own current watermark."""
     watermark, late = NO_TIMESTAMP, []
-    for one in harness.emitted:
-        if one.kind == "watermark":
-            watermark = one.value
-        elif one.kind == "record" and one.value <= watermark:
-            late.append(one.value)
+    for element in harness.emitted:
+        if element.kind == "watermark":
+            watermark = element.value
+        elif element.kind == "record" and element.value <= watermark:
+            late.append(element.value)
     return late
 
 
@@ -654,7 +658,7 @@ def test_lake_table_source_emits_no_late_rows_however_files_are_assigned_to_read
         # events sent before the coordinator's snapshot precede the readers' snapshots
         job.deliver()
         state = job.coordinator.snapshot(1)
-        pieces = [piece for one in job.subtasks for piece in one.snapshot()["0" * 32]]
+        pieces = [piece for subtask in job.subtasks for piece in subtask.snapshot()["0" * 32]]
         assert not any(map(late_records, job.subtasks))
         records.extend(job.records)
         job.coordinator = job.make_coordinator()
@@ -679,7 +683,7 @@ def test_lake_table_source_emits_no_late_rows_however_files_are_assigned_to_read
     assert sorted(records + job.records) == sorted(times[1:])
     assert not any(map(late_records, job.subtasks))
     # Readers without a file do not hold back the watermark.
-    assert {one.watermarks[-1] for one in job.subtasks} == {times[-1] - DELAY_MS - 1}
+    assert {subtask.watermarks[-1] for subtask in job.subtasks} == {times[-1] - DELAY_MS - 1}
 
 
 def test_lake_table_source_advances_the_watermark_between_files_of_the_same_commit(table):
@@ -694,7 +698,7 @@ def test_lake_table_source_derives_watermarks_from_file_timestamps_without_a_str
     commit([300, 390], [100, 190])
     job = Job(TableSource(by_time=True), 2, WatermarkStrategy.no_watermarks())
     settle(job)
-    assert [one.watermarks for one in job.subtasks] == [[99, 299], [299]]
+    assert [subtask.watermarks for subtask in job.subtasks] == [[99, 299], [299]]
 
 
 def test_watermark_alignment_does_not_stall_a_reader_in_the_middle_of_a_file(table):
@@ -748,14 +752,14 @@ def test_reader_is_not_idle_before_the_initial_splits_are_discovered(monkeypatch
 
     exceed_idle_timeout()
     assert statuses(harness) == []
-    [(_, finish_discovery)] = job.context.later
+    [(_, finish_discovery)] = job.context.scheduled
     finish_discovery()
     exceed_idle_timeout()
     assert statuses(harness) == [True]
 
 
 def statuses(harness):
-    return [one.value for one in harness.emitted if one.kind == "status"]
+    return [element.value for element in harness.emitted if element.kind == "status"]
 
 
 def test_hybrid_source_emits_no_late_records_when_a_split_enumerator_provides_watermarks(table):

@@ -72,7 +72,7 @@ def test_records_ordered_within_split_are_never_late(
     gaps: list[list[int]], each_record: bool, rng: random.Random
 ) -> None:
     source = Source(len(gaps), each_record=each_record)
-    splits = [list(accumulate(one)) for one in gaps]
+    splits = [list(accumulate(gap)) for gap in gaps]
     left = {number: list(times) for number, times in enumerate(splits)}
     while left:
         number = rng.choice(list(left))

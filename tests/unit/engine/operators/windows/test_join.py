@@ -25,13 +25,13 @@ two_streams = st.lists(
 
 
 def timed(records, watermarks: bool = True) -> Script:
-    made, greatest = Script(), 0
+    events, greatest = Script(), 0
     for index, (left, key, value, stamp) in enumerate(records):
-        made.record((key, value), stamp, 0 if left else 1)
+        events.record((key, value), stamp, 0 if left else 1)
         greatest = max(greatest, stamp)
         if watermarks and index % 5 == 4:
-            made.watermark(greatest - 10)
-    return made
+            events.watermark(greatest - 10)
+    return events
 
 
 def pair(left, right):

@@ -104,13 +104,13 @@ events = st.lists(
 
 
 def timed(records, every=5) -> Script:
-    made, greatest = Script(), 0
+    timeline, greatest = Script(), 0
     for index, (key, value, stamp) in enumerate(records):
-        made.record((key, value), stamp)
+        timeline.record((key, value), stamp)
         greatest = max(greatest, stamp)
         if index % every == every - 1:
-            made.watermark(greatest - 8)
-    return made
+            timeline.watermark(greatest - 8)
+    return timeline
 
 
 ASSIGNERS = [
@@ -317,10 +317,10 @@ def test_tumbling_windows_assign_each_record_once(records) -> None:
         for key, value, stamp in records:
             harness.process_element((key, value), stamp)
         harness.end_input()
-        found = {
+        totals = {
             (e.value[0], e.timestamp - 9): e.value[1] for e in harness.emitted if e.kind == "record"
         }
-    assert found == dict(expected)
+    assert totals == dict(expected)
 
 
 @pytest.mark.slow(after=1)
@@ -334,9 +334,9 @@ def test_records_within_the_session_gap_are_merged_into_one_session_window(
 ) -> None:
     expected = []
     for key in "ab":
-        own = sorted((stamp, value) for k, value, stamp in records if k == key)
+        of_key = sorted((stamp, value) for k, value, stamp in records if k == key)
         group: list = []
-        for stamp, value in own:
+        for stamp, value in of_key:
             if group and stamp > group[-1][0] + 7:
                 expected.append((key, group[0][0], group[-1][0] + 7, sum(v for _, v in group)))
                 group = []
@@ -444,8 +444,8 @@ def test_tumbling_count_window_fires_each_time_a_key_has_enough_records(
     emitted = check_operator(tumbling, Script().records(records), seed)
     fired = [e.value for e in emitted if e.kind == "record"]
     for key in "ab":
-        own = [record for record in records if record[0] == key]
-        chunks = [own[i : i + 3] for i in range(0, len(own) - len(own) % 3, 3)]
+        of_key = [record for record in records if record[0] == key]
+        chunks = [of_key[i : i + 3] for i in range(0, len(of_key) - len(of_key) % 3, 3)]
         assert [elements for k, _, elements in fired if k == key] == chunks
     check_operator(
         lambda room: windows(CountSlidingWindowAssigner.of(4, 2), room, aggregation=add),
@@ -557,10 +557,10 @@ class Running(ProcessWindowFunction):
     """Mutates and yields the same list for every element."""
 
     def process(self, key, context, elements):
-        made = [context.window().start, 0]
+        result = [context.window().start, 0]
         for _, value in elements:
-            made[1] += value
-            yield made
+            result[1] += value
+            yield result
 
 
 def test_generator_window_function_sees_each_window_when_one_record_fires_several() -> None:
@@ -603,8 +603,10 @@ def test_aggregate_function_may_mutate_returned_result(assigner, function) -> No
     with windows(assigner, aggregation=SumInOneList(), function=function) as harness:
         harness.process_elements(("a", 1), ("b", 2), timestamps=[1, 2])
         harness.end_input()
-        given = harness.records if function is None else [one[2][0] for one in harness.records]
-        assert given == [[1], [2]]
+        contents = (
+            harness.records if function is None else [record[2][0] for record in harness.records]
+        )
+        assert contents == [[1], [2]]
 
 
 class EvictAll(CountEvictor):
@@ -631,8 +633,8 @@ def test_record_in_a_gap_between_sliding_windows_is_late_once_the_watermark_reac
 
 @pytest.mark.parametrize("trigger", [None, CountTrigger.of(2)], ids=["aligned", "any"])
 def test_in_place_reduce_does_not_affect_overlapping_windows(trigger) -> None:
-    def add_up(total, one):
-        total[1] += one[1]
+    def add_up(total, record):
+        total[1] += record[1]
         return total
 
     assigner = SlidingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(5))
@@ -754,12 +756,12 @@ def test_sliding_count_windows_match_flink_java(aggregation, records) -> None:
         ),
         Script().records(records),
     )
-    assert [one.value for one in emitted if one.kind == "record"] == expected
+    assert [element.value for element in emitted if element.kind == "record"] == expected
 
 
-@pytest.mark.parametrize("again", [False, True])
+@pytest.mark.parametrize("restores_twice", [False, True])
 def test_scaling_down_does_not_repeat_results_of_a_window_that_fired_on_only_one_subtask(
-    again: bool,
+    restores_twice: bool,
 ) -> None:
     """Subtasks may take snapshots at different watermarks. Emitted results must not be repeated."""
 
@@ -776,10 +778,10 @@ def test_scaling_down_does_not_repeat_results_of_a_window_that_fired_on_only_one
             parts.append(part.snapshot())
     whole = {operator: [*pieces, *parts[1][operator]] for operator, pieces in parts[0].items()}
     with subtask(0, 1).open(whole) as harness:
-        if again:  # before the watermark has caught up with its previous value
+        if restores_twice:  # before the watermark has caught up with its previous value
             harness.restore(harness.snapshot())
         harness.process_element(("c", 1), 4)
-        if again:
+        if restores_twice:
             harness.restore(harness.snapshot())
         harness.process_watermark(12)
         assert sorted(harness.records) == [("b", 2), ("c", 6)]
@@ -864,16 +866,16 @@ def test_restore_succeeds_only_if_the_new_window_definition_is_compatible_with_t
     with windows(**{"aggregation": add, **before}) as first:
         first.process_element(("a", 1), 1)
         snapshot = first.snapshot()
-    again = windows(**{"aggregation": add, **now})
+    restored = windows(**{"aggregation": add, **now})
     if message:
         with pytest.raises(StateError, match=message):
-            again.open(snapshot)
-        again.chain.close()
+            restored.open(snapshot)
+        restored.chain.close()
         return
-    with again.open(snapshot):
-        again.process_element(("a", 2), 2)
-        again.end_input()
-        assert again.records == [("a", 3)]
+    with restored.open(snapshot):
+        restored.process_element(("a", 2), 2)
+        restored.end_input()
+        assert restored.records == [("a", 3)]
 
 
 class PlainCount(CountTrigger):
@@ -894,9 +896,9 @@ def test_window_state_can_be_restored_across_generic_and_optimized_window_operat
     lateness = {} if counted else {"allowed_lateness_ms": 8}
 
     def harness(**more):
-        made = WindowSpec(assigner=assigner, **spec, **lateness, **more)
+        window_spec = WindowSpec(assigner=assigner, **spec, **lateness, **more)
         options = {"state.backend.type": backend}
-        return OperatorHarness(made, keys=(KEY,), configuration=options)
+        return OperatorHarness(window_spec, keys=(KEY,), configuration=options)
 
     def feed(harness, part):
         rng = random.Random(part)
@@ -918,7 +920,7 @@ def test_window_state_can_be_restored_across_generic_and_optimized_window_operat
             feed(after, 2)
             after.end_input()
             results.append((emitted, sorted(map(str, after.records))))
-    assert all(one == results[0] for one in results)
+    assert all(result == results[0] for result in results)
 
 
 class PlainProcessingTime(ProcessingTimeTrigger):

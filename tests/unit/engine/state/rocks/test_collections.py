@@ -24,7 +24,7 @@ MEMORY = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
 
 @pytest.fixture
-def one(monkeypatch: pytest.MonkeyPatch) -> Iterator[RocksDBStateBackend]:
+def backend(monkeypatch: pytest.MonkeyPatch) -> Iterator[RocksDBStateBackend]:
     monkeypatch.setattr(rows, "_ENTRIES_MIN", 5)
     monkeypatch.setattr(rows, "_ENTRIES_MAX", 7)
     monkeypatch.setattr(collections, "CACHED_MAP_ENTRIES_MAX", 6)
@@ -37,12 +37,12 @@ def one(monkeypatch: pytest.MonkeyPatch) -> Iterator[RocksDBStateBackend]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_map_state_behaves_like_dict(one: RocksDBStateBackend, seed: int) -> None:
-    state = one.get_state(MapStateDescriptor("m", LONG, LONG))
+def test_map_state_behaves_like_dict(backend: RocksDBStateBackend, seed: int) -> None:
+    state = backend.get_state(MapStateDescriptor("m", LONG, LONG))
     model: dict[str, dict[Any, Any]] = {"a": {}, "b": {}, "c": {}}
     rng = random.Random(seed)
     for number in range(400):
-        key = one.key = rng.choice("abc")
+        key = backend.key = rng.choice("abc")
         entries = model[key]
         part = rng.choice([rng.randrange(12), float(rng.randrange(12)), "x", None, (1, "y")])
         step = rng.random()
@@ -64,22 +64,22 @@ def test_map_state_behaves_like_dict(one: RocksDBStateBackend, seed: int) -> Non
         elif step < 0.9:
             expected = sorted(entries, key=collections.encode_part)
             assert list(state.keys()) == expected
-            assert [value for _, value in state.items()] == [entries[one] for one in expected]
+            assert [value for _, value in state.items()] == [entries[key] for key in expected]
             assert len(state.values()) == len(entries)
             assert state.is_empty() == (not entries)
     whole = {key: entries for key, entries in model.items() if entries}
-    assert dict(one.table("m", "map", False).items()) == whole
-    again = RocksDBStateBackend(128, ManualClock(), {}, tempfile.gettempdir())
-    for piece in one.snapshot():
-        again.restore(piece)
-    assert dict(again.table("m", "map", False).items()) == whole
-    again.close()
+    assert dict(backend.table("m", "map", False).items()) == whole
+    restored_backend = RocksDBStateBackend(128, ManualClock(), {}, tempfile.gettempdir())
+    for piece in backend.snapshot():
+        restored_backend.restore(piece)
+    assert dict(restored_backend.table("m", "map", False).items()) == whole
+    restored_backend.close()
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_list_state_behaves_like_list(one: RocksDBStateBackend, seed: int) -> None:
+def test_list_state_behaves_like_list(backend: RocksDBStateBackend, seed: int) -> None:
     cursor = Cursor()
-    state: Any = one.get_state(ListStateDescriptor("l", LONG), cursor)
+    state: Any = backend.get_state(ListStateDescriptor("l", LONG), cursor)
     model: dict[Any, list[Any]] = {(key, window): [] for key in "ab" for window in (1, 11)}
     rng = random.Random(seed)
     for number in range(400):
@@ -117,29 +117,29 @@ def test_list_state_behaves_like_list(one: RocksDBStateBackend, seed: int) -> No
 
 
 def test_list_append_does_not_read_from_store(
-    one: RocksDBStateBackend, monkeypatch: pytest.MonkeyPatch
+    backend: RocksDBStateBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    state = one.get_state(ListStateDescriptor("l", LONG))
+    state = backend.get_state(ListStateDescriptor("l", LONG))
     read: list[bytes] = []
-    store = one._store
+    store = backend._store
     get, rows = store.get, store.rows
     monkeypatch.setattr(store, "get", lambda key: read.append(key) or get(key))
     monkeypatch.setattr(store, "rows", lambda *key: read.append(key[0]) or rows(*key))
     for number in range(1_000):
-        one.key = number % 10
+        backend.key = number % 10
         state.add(number)
     assert not read
-    one.key = 3
+    backend.key = 3
     assert state.get() == list(range(3, 1_000, 10)) and read
 
 
 def test_large_map_lookup_does_not_scan_map(
-    one: RocksDBStateBackend, monkeypatch: pytest.MonkeyPatch
+    backend: RocksDBStateBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    state = one.get_state(MapStateDescriptor("m", LONG, LONG))
-    one.key = "k"
+    state = backend.get_state(MapStateDescriptor("m", LONG, LONG))
+    backend.key = "k"
     state.put_all({number: -number for number in range(5_000)})
-    monkeypatch.setattr(one._store, "rows", None)
+    monkeypatch.setattr(backend._store, "rows", None)
     assert state.get(4_321) == -4_321 and state.get(5_000) is None
     state.put(4_321, 7)
     assert state.get(4_321) == 7 and state.contains(0)
@@ -152,16 +152,16 @@ def test_large_map_lookup_does_not_scan_map(
 
 def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Path) -> None:
     clock = ManualClock(1_000)
-    one = RocksDBStateBackend(128, clock, {}, str(tmp_path))
+    backend = RocksDBStateBackend(128, clock, {}, str(tmp_path))
     ttl = StateTtlConfig.new_builder(Time.milliseconds(10)).build()
     descriptors = (MapStateDescriptor("m", LONG, LONG), ListStateDescriptor("l", LONG))
     for descriptor in descriptors:
         descriptor.enable_time_to_live(ttl)
-    mapping, items = map(one.get_state, descriptors)
-    tables = (one.table("m", "map", False, True), one.table("l", "list", False, True))
+    mapping, items = map(backend.get_state, descriptors)
+    tables = (backend.table("m", "map", False, True), backend.table("l", "list", False, True))
     for first in (0, 100):
         for key in range(100):
-            one.key = key
+            backend.key = key
             mapping.put(first + key, 1)
             items.add(first + key)
         for table in tables:
@@ -169,4 +169,4 @@ def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Pat
         clock.advance(11)
     assert [len(entries) for _, entries in tables[0].items()] == [1] * 100
     assert dict(tables[1].items())[5] == [(105, 1_011)]
-    one.close()
+    backend.close()

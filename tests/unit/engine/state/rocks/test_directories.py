@@ -12,7 +12,7 @@ from flowyarn_engine.state.rocks.directories import DatabaseDirectory
 
 def test_directory_of_killed_process_is_removed(tmp_path: Path) -> None:
     base = str(tmp_path)
-    kept = DatabaseDirectory(base)
+    in_use = DatabaseDirectory(base)
     child = os.fork()
     if child == 0:
         try:
@@ -26,8 +26,8 @@ def test_directory_of_killed_process_is_removed(tmp_path: Path) -> None:
     assert len(list(tmp_path.iterdir())) == 3
     directories._swept.clear()
     another = DatabaseDirectory(base)
-    assert set(tmp_path.iterdir()) == {kept.path, another.path, being_made}
-    kept.remove()
+    assert set(tmp_path.iterdir()) == {in_use.path, another.path, being_made}
+    in_use.remove()
     del another
     gc.collect()
     assert list(tmp_path.iterdir()) == [being_made]

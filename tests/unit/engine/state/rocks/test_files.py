@@ -54,16 +54,18 @@ class States:
 
     def content(self) -> list[Any]:
         """Return the value, list and map state of every key, indexed by key."""
-        found = []
+        contents = []
         for self.backend.key in range(KEYS):
             mapped = sorted(self.mapped.items())
-            found.append((self.value.value(), list(self.listed.get() or ()), mapped))
-        return found
+            contents.append((self.value.value(), list(self.listed.get() or ()), mapped))
+        return contents
 
 
 def restored(backend: KeyedStateBackend, *snapshots: list[Piece]) -> States:
     # Restore the files of all databases first, in the order that `placement` uses.
-    pieces = sorted((one for snapshot in snapshots for one in snapshot), key=lambda p: not p.files)
+    pieces = sorted(
+        (piece for snapshot in snapshots for piece in snapshot), key=lambda p: not p.files
+    )
     for piece in pieces:
         backend.restore(piece)
     return States(backend)
@@ -80,18 +82,18 @@ def test_rocksdb_and_hashmap_backends_both_restore_a_snapshot_of_rocksdb_files(
     tmp_path: Path, other: Any
 ) -> None:
     rng = random.Random(1)
-    one = States(rocks(tmp_path))
-    one.change(rng, 2_000)
-    pieces = list(one.backend.snapshot(as_files=True))
-    expected = one.content()
-    one.change(rng, 500)  # later changes must not affect the snapshot
+    original = States(rocks(tmp_path))
+    original.change(rng, 2_000)
+    pieces = list(original.backend.snapshot(as_files=True))
+    expected = original.content()
+    original.change(rng, 500)  # later changes must not affect the snapshot
     two = restored(other(tmp_path), pieces)
     assert two.content() == expected
-    for again in (two, restored(rocks(tmp_path), list(two.backend.snapshot(as_files=True)))):
-        again.change(random.Random(2), 1_000)
-    assert again.content() == two.content(), "new elements must be appended after restored elements"
-    assert sorted(again.timers.due(10_000)) == sorted(two.timers.due(10_000))
-    for states in (one, two, again):
+    for copy in (two, restored(rocks(tmp_path), list(two.backend.snapshot(as_files=True)))):
+        copy.change(random.Random(2), 1_000)
+    assert copy.content() == two.content(), "new elements must be appended after restored elements"
+    assert sorted(copy.timers.due(10_000)) == sorted(two.timers.due(10_000))
+    for states in (original, two, copy):
         states.backend.close()
 
 
@@ -132,44 +134,44 @@ def test_rescaling_redistributes_key_groups(tmp_path: Path) -> None:
 
 def test_snapshot_after_a_restore_reuses_the_names_of_the_restored_files(tmp_path: Path) -> None:
     rng = random.Random(4)
-    one = States(rocks(tmp_path))
-    one.change(rng, 500)
-    [first, *_] = pieces = list(one.backend.snapshot(as_files=True))
+    original = States(rocks(tmp_path))
+    original.change(rng, 500)
+    [first, *_] = pieces = list(original.backend.snapshot(as_files=True))
     assert first.files is not None and len(first.files.names) == 1
     two = restored(rocks(tmp_path), pieces)
     two.change(rng, 10)
     second = next(iter(two.backend.snapshot(as_files=True)))
     assert second.files is not None
     assert len(second.files.names) == 2 and set(first.files.names) < set(second.files.names)
-    one.change(rng, 10)
-    third = next(iter(one.backend.snapshot(as_files=True)))
+    original.change(rng, 10)
+    third = next(iter(original.backend.snapshot(as_files=True)))
     assert third.files is not None
     assert set(third.files.names) & set(second.files.names) == set(first.files.names)
-    for states in (one, two):
+    for states in (original, two):
         states.backend.close()
 
 
 def test_hard_links_of_a_snapshot_are_removed_when_it_is_garbage_collected(tmp_path: Path) -> None:
-    one = States(rocks(tmp_path))
-    one.change(random.Random(5), 100)
-    pieces = list(one.backend.snapshot(as_files=True))
+    original = States(rocks(tmp_path))
+    original.change(random.Random(5), 100)
+    pieces = list(original.backend.snapshot(as_files=True))
     assert list(tmp_path.rglob("view-*"))
     pieces.clear()
     assert not list(tmp_path.rglob("view-*"))
-    one.backend.close()
+    original.backend.close()
     assert not list(tmp_path.iterdir())
 
 
 def test_files_with_newer_format_are_rejected(tmp_path: Path, monkeypatch: Any) -> None:
-    one = States(rocks(tmp_path))
+    original = States(rocks(tmp_path))
     monkeypatch.setattr("flowyarn_engine.state.rocks.files.FORMAT_VERSION", 3)
-    piece = next(iter(one.backend.snapshot(as_files=True)))
+    piece = next(iter(original.backend.snapshot(as_files=True)))
     monkeypatch.undo()
     with pytest.raises(
         StateError, match="format version 3, but only versions up to 2 are supported"
     ):
         database_of(piece)
-    one.backend.close()
+    original.backend.close()
 
 
 def windows_of(backend: KeyedStateBackend) -> dict[int, dict[Any, Any]]:
@@ -180,15 +182,15 @@ def test_window_state_is_restored_when_there_are_more_windows_than_short_key_pre
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("flowyarn_engine.state.rocks.rows.NUMBERS_MAX", 3)
-    one = rocks(tmp_path)
+    original = rocks(tmp_path)
     for start in range(9):
-        one.namespace("w", start).put_all({start: "a", "b": start, (1, "c"): start})
-    states = States(one)  # these tables also get long numbers
+        original.namespace("w", start).put_all({start: "a", "b": start, (1, "c"): start})
+    states = States(original)  # these tables also get long numbers
     states.change(random.Random(6), 500)
-    windows, content = windows_of(one), states.content()
-    files, entries = list(one.snapshot(as_files=True)), list(one.snapshot())
-    one.drop_namespace("w", 8)
-    assert not one.namespace("w", 8).keys(), "a reused number must not expose old entries"
+    windows, content = windows_of(original), states.content()
+    files, entries = list(original.snapshot(as_files=True)), list(original.snapshot())
+    original.drop_namespace("w", 8)
+    assert not original.namespace("w", 8).keys(), "a reused number must not expose old entries"
     halves = [rocks(tmp_path, range(64)), rocks(tmp_path, range(64, GROUPS))]
     parts = [
         piece for half in halves for piece in restored(half, files).backend.snapshot(as_files=True)
@@ -200,9 +202,9 @@ def test_window_state_is_restored_when_there_are_more_windows_than_short_key_pre
         (rocks(tmp_path), parts),
         (in_memory, files),
     ):
-        again = restored(backend, pieces)
+        copy = restored(backend, pieces)
         assert windows_of(backend) == windows
-        assert again.content() == content
+        assert copy.content() == content
         backend.close()
-    for backend in (one, *halves):
+    for backend in (original, *halves):
         backend.close()

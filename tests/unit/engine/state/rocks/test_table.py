@@ -33,14 +33,14 @@ def rocks(tmp_path: Path, clock: ManualClock | None = None) -> RocksDBStateBacke
 
 
 def test_state_is_correct_with_more_keys_than_cache_capacity(tmp_path: Path) -> None:
-    one = rocks(tmp_path)
-    value = one.get_state(ValueStateDescriptor("v", LONG))
-    items = one.get_state(ListStateDescriptor("l", LONG))
+    backend = rocks(tmp_path)
+    value = backend.get_state(ValueStateDescriptor("v", LONG))
+    items = backend.get_state(ListStateDescriptor("l", LONG))
     model: dict[int, tuple[int, list[int]]] = {}
     rng = random.Random(1)
     for number in range(6_000):
         key = rng.randrange(2_000)
-        one.key = key
+        backend.key = key
         before, listed = model.get(key, (None, []))
         assert (value.value(), items.get()) == (before, listed)
         if number % 7 == 0:
@@ -54,64 +54,64 @@ def test_state_is_correct_with_more_keys_than_cache_capacity(tmp_path: Path) -> 
     table = value.table
     assert sorted(table.keys()) == sorted(model)
     assert {k for chunk in table.key_chunks(100) for k in chunk} == set(model)
-    one.close()
+    backend.close()
     assert not list(tmp_path.iterdir()), "close() must delete the database directory"
 
 
 def test_snapshot_is_isolated_from_later_updates(tmp_path: Path) -> None:
-    one = rocks(tmp_path)
-    value = one.get_state(ValueStateDescriptor("v", LONG))
+    backend = rocks(tmp_path)
+    value = backend.get_state(ValueStateDescriptor("v", LONG))
     for key in range(500):
-        one.key = key
+        backend.key = key
         value.update(key)
-    pieces = one.snapshot()
+    pieces = backend.snapshot()
     for key in range(0, 500, 2):
-        one.key = key
+        backend.key = key
         value.clear()
     for key in range(1, 500, 2):
-        one.key = key
+        backend.key = key
         value.update(-key)
     value.table.write_back()
-    again = HashMapStateBackend(128, ManualClock())
+    restored_backend = HashMapStateBackend(128, ManualClock())
     for piece in pieces:
-        again.restore(piece)
-    restored = again.get_state(ValueStateDescriptor("v", LONG))
+        restored_backend.restore(piece)
+    restored = restored_backend.get_state(ValueStateDescriptor("v", LONG))
     for key in range(500):
-        again.key = key
+        restored_backend.key = key
         assert restored.value() == key
     del pieces
     assert not [path for path in tmp_path.rglob("view-*")], (
         "releasing a snapshot must delete its files"
     )
-    one.close()
+    backend.close()
 
 
 def test_keys_and_values_of_mixed_types_are_read_back_unchanged_from_rocksdb(
     tmp_path: Path,
 ) -> None:
-    one = rocks(tmp_path)
-    state = one.get_state(ValueStateDescriptor("v", Types.PICKLED_BYTE_ARRAY()))
+    backend = rocks(tmp_path)
+    state = backend.get_state(ValueStateDescriptor("v", Types.PICKLED_BYTE_ARRAY()))
     # Covers keys that can and cannot be decoded from the row key, and values that could be mistaken
     # for a second pickle.
     pickled = pickle.dumps("x", 5)
     entries = {1: "a", "b": pickled, (1, "c"): 2, 2.5: pickled, b"d": [pickled]}
-    for one.key, value in entries.items():
+    for backend.key, value in entries.items():
         state.update(value)
     assert dict(state.table.items()) == entries
-    one.close()
+    backend.close()
 
 
 def test_rocksdb_restores_hashmap_backend_snapshot(tmp_path: Path) -> None:
-    one = HashMapStateBackend(128, ManualClock())
+    backend = HashMapStateBackend(128, ManualClock())
     cursor = Cursor()
     descriptor = MapStateDescriptor("m", LONG, LONG)
-    by_window, by_key = one.get_state(descriptor, cursor), one.get_state(descriptor)
-    one.key = True
+    by_window, by_key = backend.get_state(descriptor, cursor), backend.get_state(descriptor)
+    backend.key = True
     cursor.key = (True, TimeWindow(0, 10))
     by_window.put(1, 2)
     by_key.put(3, 4)
     two = rocks(tmp_path)
-    for piece in one.snapshot():
+    for piece in backend.snapshot():
         two.restore(piece)
     assert two.table("m", "map", False).keys() == [True], (
         "must return the original key, not its encoding"
@@ -125,22 +125,22 @@ def test_rocksdb_restores_hashmap_backend_snapshot(tmp_path: Path) -> None:
 
 def test_expired_state_is_deleted_without_being_read(tmp_path: Path) -> None:
     clock = ManualClock(1000)
-    one = rocks(tmp_path, clock)
+    backend = rocks(tmp_path, clock)
     descriptor = ValueStateDescriptor("v", LONG)
     descriptor.enable_time_to_live(StateTtlConfig.new_builder(Time.milliseconds(10)).build())
-    value = one.get_state(descriptor)
-    table = one.table("v", "value", False, True)
+    value = backend.get_state(descriptor)
+    table = backend.table("v", "value", False, True)
     for key in range(100):
-        one.key = key
+        backend.key = key
         value.update(key)
     table.write_back()
     clock.advance(20)
     for key in range(100, 400):
-        one.key = key
+        backend.key = key
         value.update(key)
     table.write_back()
     assert sorted(table.keys()) == list(range(100, 400))
-    one.close()
+    backend.close()
 
 
 def test_windows_of_different_types_are_encoded_as_different_namespaces() -> None:
@@ -148,7 +148,7 @@ def test_windows_of_different_types_are_encoded_as_different_namespaces() -> Non
         pass
 
     windows = [TimeWindow(0, 10), TimeWindow(0, 11), CountWindow(0), GlobalWindow(), Mine(0, 10), 7]
-    assert len({encode_namespace(one) for one in windows}) == len(windows)
+    assert len({encode_namespace(window) for window in windows}) == len(windows)
     assert encode_namespace(TimeWindow(0, 10)) == encode_namespace(TimeWindow(0, 10))
     strange = Mine(0, 1)
     strange.lock = object()
@@ -171,8 +171,8 @@ def in_directories(setting: str) -> KeyedStateBackend:
 def test_local_directories_are_assigned_round_robin(tmp_path: Path, setting: str) -> None:
     both = [in_directories(setting.format(tmp_path)) for _ in range(2)]
     assert [len(list((tmp_path / name).iterdir())) for name in "ab"] == [1, 1]
-    for one in both:
-        one.close()
+    for backend in both:
+        backend.close()
     assert [list((tmp_path / name).iterdir()) for name in "ab"] == [[], []]
 
 
@@ -185,12 +185,12 @@ def test_invalid_local_directory_is_named_in_error(tmp_path: Path) -> None:
 
 
 def test_nan_key_can_be_looked_up(tmp_path: Path) -> None:
-    one = rocks(tmp_path)
-    values = [one.get_state(ValueStateDescriptor(name, LONG)) for name in "vw"]
+    backend = rocks(tmp_path)
+    values = [backend.get_state(ValueStateDescriptor(name, LONG)) for name in "vw"]
     for number, key in enumerate((math.nan, (1, math.nan))):
-        one.key = normalize_key(key)
+        backend.key = normalize_key(key)
         for value in values:
             value.update(number)
     first, second = (value.table for value in values)
     assert sorted(map(second.get, first.keys())) == [0, 1]
-    one.close()
+    backend.close()

@@ -54,9 +54,9 @@ def stacks_of(profile: Profile) -> list[tuple[pb.Stack, list[pb.CodeLine]]]:
     answer = profile.to_message("7")
     assert answer.request_id == "7"
     return [
-        (one, [answer.lines[index] for index in one.lines])
-        for one in answer.stacks
-        if one.vertex_id == TASK.vertex_id
+        (stack, [answer.lines[index] for index in stack.lines])
+        for stack in answer.stacks
+        if stack.vertex_id == TASK.vertex_id
     ]
 
 
@@ -70,8 +70,8 @@ def test_waiting_function_is_reported_with_line_and_subtask() -> None:
     assert stack.subtask_index == 1
     assert stack.wall_ms > stack.cpu_ms
     first_line = wait_here.__code__.co_firstlineno
-    mine = [(one.function, one.file, one.line) for one in lines if one.owner == pb.USER]
-    assert ("wait_here", "test_profiler.py", first_line + 2) in mine
+    user_lines = [(line.function, line.file, line.line) for line in lines if line.owner == pb.USER]
+    assert ("wait_here", "test_profiler.py", first_line + 2) in user_lines
     assert (lines[-1].function, lines[-1].file) == ("Condition.wait", "threading.py")
     assert lines[-1].owner == pb.LIBRARY
 
@@ -95,10 +95,10 @@ def test_busy_function_is_reported_with_cpu_time() -> None:
         assert done.wait(DEADLINE_S)
     assert sys.getswitchinterval() == usual_s
     [answer] = answers
-    mine = [one for one in answer.stacks if one.vertex_id == TASK.vertex_id]
-    wall_ms = sum(one.wall_ms for one in mine)
+    task_stacks = [stack for stack in answer.stacks if stack.vertex_id == TASK.vertex_id]
+    wall_ms = sum(stack.wall_ms for stack in task_stacks)
     assert wall_ms == pytest.approx(300, rel=0.5)
-    assert sum(one.cpu_ms for one in mine) > wall_ms / 2
+    assert sum(stack.cpu_ms for stack in task_stacks) > wall_ms / 2
 
 
 def test_idle_threads_without_task_are_omitted() -> None:
@@ -110,7 +110,7 @@ def test_idle_threads_without_task_are_omitted() -> None:
     profile.sample()
     leave.set()
     thread.join()
-    assert "idle" not in {one.thread for one in profile.to_message("").stacks}
+    assert "idle" not in {stack.thread for stack in profile.to_message("").stacks}
 
 
 def test_thread_does_not_inherit_the_task_of_a_terminated_thread_with_the_same_id() -> None:
@@ -138,7 +138,7 @@ def test_profiler_limits_the_depth_and_number_of_recorded_stacks(
         profile = Profile()
         profile.sample()
     [(_, lines)] = stacks_of(profile)
-    assert [one.function for one in lines[1:]] == ["deeper"] * 4
+    assert [line.function for line in lines[1:]] == ["deeper"] * 4
 
 
 def test_source_files_are_classified_as_user_library_or_flowyarn_code() -> None:

@@ -32,10 +32,10 @@ INFO = TaskInfo(
 
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[logging.Logger]:
-    made = logging.Logger("counter")
+    logger = logging.Logger("counter")
     handler = TaskLogHandler(str(tmp_path / "taskmanager.log"), "count", JOB_ID)
-    made.addHandler(handler)
-    yield made
+    logger.addHandler(handler)
+    yield logger
     handler.close()
     current.task = None
 
@@ -135,8 +135,8 @@ def test_log_records_from_a_slot_process_reach_the_handlers_of_the_client_progra
     sent: list[pb.FromSlot] = []
     logger = logging.Logger("flow_shop.cart")  # the slot's logger and its parent
     logger.parent = logging.Logger("flow_shop")
-    for one in (logger, logger.parent):
-        one.addHandler(SendingHandler(sent.append))
+    for target in (logger, logger.parent):
+        target.addHandler(SendingHandler(sent.append))
     logger.warning("dropped %d", 7, extra={"order": 12})
     try:
         raise ValueError("of the function")
@@ -186,15 +186,17 @@ def test_slot_process_copies_the_logger_settings_of_the_client_program(
     assert (shop.level, shop.handlers, shop.propagate) == (logging.DEBUG, [], False)
 
 
-@pytest.mark.parametrize(("said", "level"), [(logging.ERROR,) * 2, (logging.WARNING, logging.INFO)])
+@pytest.mark.parametrize(
+    ("client_level", "level"), [(logging.ERROR,) * 2, (logging.WARNING, logging.INFO)]
+)
 def test_log_levels_set_in_the_client_program_apply_on_the_cluster(
-    fresh: logging.RootLogger, said: int, level: int
+    fresh: logging.RootLogger, client_level: int, level: int
 ) -> None:
     shop = LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=True)
-    root = LoggerSettings(said, propagate=True, disabled=False, handled=True)
+    root = LoggerSettings(client_level, propagate=True, disabled=False, handled=True)
     fresh.setLevel(logging.INFO)  # the cluster's log level
     task_logging.follow({"": root, "flow_shop": shop, "flowyarn_engine": shop}, None)
-    made = logging.getLogger("flow_shop")
-    assert (made.level, made.propagate, made.handlers) == (logging.DEBUG, True, [])
+    logger = logging.getLogger("flow_shop")
+    assert (logger.level, logger.propagate, logger.handlers) == (logging.DEBUG, True, [])
     assert logging.getLogger("flowyarn_engine").level == logging.NOTSET
     assert fresh.level == level

@@ -37,9 +37,11 @@ def faults(code: str, variables: dict[str, str]) -> int:
     return int(done.stdout)
 
 
-@pytest.mark.parametrize("how", ["variables", "tune"])
-def test_tuned_allocator_does_not_return_freed_memory_to_the_kernel(how: str) -> None:
+@pytest.mark.parametrize("method", ["variables", "tune"])
+def test_tuned_allocator_does_not_return_freed_memory_to_the_kernel(method: str) -> None:
     tuned = "from flowyarn_engine.taskmanager.process import allocator\nallocator.tune()\n" + CHURN
-    kept = faults(CHURN, allocator.variables()) if how == "variables" else faults(tuned, {})
+    tuned_faults = (
+        faults(CHURN, allocator.variables()) if method == "variables" else faults(tuned, {})
+    )
     pages = 4 * (1 << 20) // resource.getpagesize()
-    assert kept < 2 * pages, "freed blocks were returned to the kernel"
+    assert tuned_faults < 2 * pages, "freed blocks were returned to the kernel"

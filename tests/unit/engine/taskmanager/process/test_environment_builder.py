@@ -57,9 +57,11 @@ def instructions(directory: Path, *archives: Source) -> BuildRequest:
 
 @pytest.mark.parametrize("stored", [False, True])
 def test_archives_are_unpacked_into_one_directory(tmp_path: Path, stored: bool) -> None:
-    one = source(tmp_path, "a.zip", zipped(**{"words.txt": "words"}), "data", stored=stored)
-    two = source(tmp_path, "b.tar.gz", tarred("bin/x", b"x", link="/usr"), "data/b", stored=stored)
-    directory = build(instructions(tmp_path / "made", one, two))
+    first = source(tmp_path, "a.zip", zipped(**{"words.txt": "words"}), "data", stored=stored)
+    second = source(
+        tmp_path, "b.tar.gz", tarred("bin/x", b"x", link="/usr"), "data/b", stored=stored
+    )
+    directory = build(instructions(tmp_path / "made", first, second))
     assert (directory / "data/words.txt").read_text() == "words"
     assert os.access(directory / "data/b/bin/x", os.X_OK)
     assert (directory / "data/b/link").readlink() == Path("/usr")
@@ -79,10 +81,10 @@ def test_archives_are_unpacked_into_one_directory(tmp_path: Path, stored: bool) 
 def test_corrupt_or_path_traversing_archives_are_rejected(
     tmp_path: Path, name: str, data: bytes, target: str
 ) -> None:
-    one = source(tmp_path, name, data, target)
+    archive = source(tmp_path, name, data, target)
     with pytest.raises(InputError, match="archive"):
-        build(instructions(tmp_path / "made", one))
-    assert [path.name for path in tmp_path.iterdir()] == [one["sha256"]]
+        build(instructions(tmp_path / "made", archive))
+    assert [path.name for path in tmp_path.iterdir()] == [archive["sha256"]]
 
 
 def test_zip_archive_cannot_change_file_permissions_outside_the_target_directory(
@@ -126,20 +128,20 @@ def test_tar_cannot_write_through_symlink(tmp_path: Path) -> None:
         link.type, link.linkname = tarfile.SYMTYPE, str(tmp_path)
         archive.addfile(link)
         archive.addfile(tarfile.TarInfo("way-out/planted"))
-    one = source(tmp_path, "a.tgz", buffer.getvalue(), "data")
+    archive_source = source(tmp_path, "a.tgz", buffer.getvalue(), "data")
     with pytest.raises(InputError, match="cannot be unpacked"):
-        build(instructions(tmp_path / "made", one))
+        build(instructions(tmp_path / "made", archive_source))
     assert not (tmp_path / "planted").exists()
 
 
 def test_archive_that_was_deleted_or_modified_in_remote_storage_is_rejected(tmp_path: Path) -> None:
-    one = source(tmp_path, "a.zip", zipped(x="x"), "data", stored=True)
-    (tmp_path / one["sha256"]).write_bytes(zipped(x="y"))
+    archive = source(tmp_path, "a.zip", zipped(x="x"), "data", stored=True)
+    (tmp_path / archive["sha256"]).write_bytes(zipped(x="y"))
     with pytest.raises(ClusterError, match="does not match the checksum in its name"):
-        build(instructions(tmp_path / "made", one))
-    (tmp_path / one["sha256"]).unlink()
+        build(instructions(tmp_path / "made", archive))
+    (tmp_path / archive["sha256"]).unlink()
     with pytest.raises(ClusterError, match="no longer exists"):
-        build(instructions(tmp_path / "made", one))
+        build(instructions(tmp_path / "made", archive))
     assert list(tmp_path.iterdir()) == []
 
 
@@ -147,12 +149,14 @@ def test_builder_process_prints_its_error_as_json(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(environment_builder.ctypes, "CDLL", lambda _: _NoPrctl())
-    one = source(tmp_path, "a.zip", b"no zip", "data")
-    monkeypatch.setattr(sys, "stdin", io.StringIO(json.dumps(instructions(tmp_path / "made", one))))
+    archive = source(tmp_path, "a.zip", b"no zip", "data")
+    monkeypatch.setattr(
+        sys, "stdin", io.StringIO(json.dumps(instructions(tmp_path / "made", archive)))
+    )
     assert environment_builder.main() == 1
-    said = json.loads(capsys.readouterr().out)
-    assert said["error_class"] == "InputError"
-    assert "a.zip cannot be unpacked" in said["message"]
+    report = json.loads(capsys.readouterr().out)
+    assert report["error_class"] == "InputError"
+    assert "a.zip cannot be unpacked" in report["message"]
 
 
 class _NoPrctl:
@@ -167,14 +171,14 @@ def test_pip_failure_is_reported_with_its_output(
     pip = tmp_path / "python"
     pip.write_text("#!/bin/sh\necho no such package >&2\nexit 1\n")
     pip.chmod(0o755)
-    wanted: BuildRequest = {
+    request: BuildRequest = {
         "directory": "",
         "archives": [],
         "requirements": [source(tmp_path, "requirements.txt", b"no-such", "")],
         "python": str(pip),
     }
     with pytest.raises(FlowyarnError, match=r"requirements\.txt cannot be installed") as caught:
-        build(wanted)
+        build(request)
     assert caught.value.detail == "no such package"
 
 
@@ -187,7 +191,7 @@ def test_requirements_are_installed_once(tmp_path: Path, monkeypatch: pytest.Mon
         'while [ "$1" != --target ]; do shift; done\nmkdir "$2"; touch "$2/wanted.py"\n'
     )
     pip.chmod(0o755)
-    wanted: BuildRequest = {
+    request: BuildRequest = {
         "directory": "",
         "archives": [],
         "requirements": [
@@ -196,8 +200,8 @@ def test_requirements_are_installed_once(tmp_path: Path, monkeypatch: pytest.Mon
         ],
         "python": str(pip),
     }
-    directory = build(wanted)
+    directory = build(request)
     assert (directory / "wanted.py").exists()
-    assert build(wanted) == directory
+    assert build(request) == directory
     (call,) = (tmp_path / "calls").read_text().splitlines()
     assert "--no-index --find-links" in call

@@ -51,18 +51,18 @@ def test_unpacked_archives_are_shared_until_the_last_user_releases_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
-        said = Environment(archives=["1:a.zip:data"], python_executable="data/python")
-        one, two = await asyncio.gather(
-            environments.acquire(said, tmp_path), environments.acquire(said, tmp_path)
+        environment = Environment(archives=["1:a.zip:data"], python_executable="data/python")
+        first, second = await asyncio.gather(
+            environments.acquire(environment, tmp_path), environments.acquire(environment, tmp_path)
         )
-        assert one == two
+        assert first == second
         assert len(builder.built) == 1
-        assert one.python_executable == f"{one.archives_directory}/data/python"
-        environments.release(one)
-        assert Path(one.archives_directory).exists()
-        environments.release(two)
-        assert not Path(one.archives_directory).exists()
-        environments.release(await environments.acquire(said, tmp_path))
+        assert first.python_executable == f"{first.archives_directory}/data/python"
+        environments.release(first)
+        assert Path(first.archives_directory).exists()
+        environments.release(second)
+        assert not Path(first.archives_directory).exists()
+        environments.release(await environments.acquire(environment, tmp_path))
         assert len(builder.built) == 2
 
     check(tmp_path, monkeypatch, test)
@@ -72,15 +72,17 @@ def test_archives_are_read_from_a_local_blob_or_from_a_remote_storage_url(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
-        said = Environment(digest="p", archives=["1:a.zip:data"], stored={"p": "hdfs://h/p.tar.gz"})
-        local = await environments.acquire(said, tmp_path)
-        archives, packages = (one["archives"][0] for one in builder.built)
+        environment = Environment(
+            digest="p", archives=["1:a.zip:data"], stored={"p": "hdfs://h/p.tar.gz"}
+        )
+        local = await environments.acquire(environment, tmp_path)
+        archives, packages = (request["archives"][0] for request in builder.built)
         blob = Source(sha256="1", name="a.zip", path=str(tmp_path / "1"), url="", target="data")
         assert archives == blob
         assert (packages["path"], packages["url"]) == ("", "hdfs://h/p.tar.gz")
         assert local.packages_directory
         assert local.packages_directory != local.archives_directory
-        assert said == Environment(
+        assert environment == Environment(
             digest="p", archives=["1:a.zip:data"], stored={"p": "hdfs://h/p.tar.gz"}
         )
 
@@ -91,12 +93,12 @@ def test_requirements_are_installed_with_job_interpreter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
-        said = Environment(requirements="1:r.txt:2", python_executable="/usr/bin/python3")
-        local = await environments.acquire(said, tmp_path)
+        environment = Environment(requirements="1:r.txt:2", python_executable="/usr/bin/python3")
+        local = await environments.acquire(environment, tmp_path)
         assert local.packages_directory == "/installed"
         (built,) = builder.built
         assert built["python"] == "/usr/bin/python3"
-        assert [one["sha256"] for one in built["requirements"]] == ["1", "2"]
+        assert [requirement["sha256"] for requirement in built["requirements"]] == ["1", "2"]
         environments.release(local)  # installed packages are not removed
 
     check(tmp_path, monkeypatch, test)
@@ -106,12 +108,12 @@ def test_failed_environment_build_is_retried_on_the_next_request(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
-        said = Environment(archives=["1:a.zip:data"])
+        environment = Environment(archives=["1:a.zip:data"])
         builder.fails = True
         with pytest.raises(InputError):
-            await environments.acquire(said, tmp_path)
+            await environments.acquire(environment, tmp_path)
         builder.fails = False
-        assert Path((await environments.acquire(said, tmp_path)).archives_directory).exists()
+        assert Path((await environments.acquire(environment, tmp_path)).archives_directory).exists()
 
     check(tmp_path, monkeypatch, test)
 
@@ -128,10 +130,10 @@ def test_missing_interpreter_is_rejected(
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
         builder.links["data"] = link
-        said = Environment(archives=["1:a.zip:data"], python_executable=python)
+        environment = Environment(archives=["1:a.zip:data"], python_executable=python)
         with pytest.raises(ClusterError, match=reason):
-            await environments.acquire(said, tmp_path)
-        directories = [one for one in tmp_path.rglob("*") if one.name == "data"]
+            await environments.acquire(environment, tmp_path)
+        directories = [path for path in tmp_path.rglob("*") if path.name == "data"]
         assert directories == []
 
     check(tmp_path, monkeypatch, test)
@@ -142,8 +144,8 @@ def test_path_of_an_interpreter_installed_on_the_node_is_not_rewritten(
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
         for python in ("/usr/bin/python3", "python3"):
-            said = Environment(archives=["1:a.zip:data"], python_executable=python)
-            local = await environments.acquire(said, tmp_path)
+            environment = Environment(archives=["1:a.zip:data"], python_executable=python)
+            local = await environments.acquire(environment, tmp_path)
             assert local.python_executable == python
             environments.release(local)
 
@@ -154,9 +156,9 @@ def test_python_version_mismatch_error_names_both_versions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
-        own = f"{sys.version_info[0]}.{sys.version_info[1]}"
-        await environments.acquire(Environment(python_version=own), tmp_path)
-        with pytest.raises(ClusterError, match=rf"Python 3\.99, the cluster runs Python {own}"):
+        version = f"{sys.version_info[0]}.{sys.version_info[1]}"
+        await environments.acquire(Environment(python_version=version), tmp_path)
+        with pytest.raises(ClusterError, match=rf"Python 3\.99, the cluster runs Python {version}"):
             await environments.acquire(Environment(python_version="3.99"), tmp_path)
 
     check(tmp_path, monkeypatch, test)

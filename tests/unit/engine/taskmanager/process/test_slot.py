@@ -114,11 +114,11 @@ def stored(name: str) -> Opening:
 
 @pytest.fixture
 def harness() -> Iterator[Harness]:
-    made = Harness()
-    Stored.functions = made.blobs
+    harness = Harness()
+    Stored.functions = harness.blobs
     Opening.closed_on = {}
-    yield made
-    made.plane.close()
+    yield harness
+    harness.plane.close()
 
 
 def test_each_pipeline_runs_on_a_separate_thread_starting_with_the_main_thread(

@@ -25,9 +25,9 @@ class Pair:
     def __init__(self) -> None:
         ours, self.process = socket.socketpair()
         ours.setblocking(False)
-        self.said: list[pb.FromSlot] = []
+        self.received: list[pb.FromSlot] = []
         self.end: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self.slot = ProcessSlot(ours, self.said.append, self.end.set_result)
+        self.slot = ProcessSlot(ours, self.received.append, self.end.set_result)
 
 
 def run(test: Callable[[Pair], Awaitable[None]]) -> None:
@@ -49,7 +49,7 @@ def test_messages_from_a_slot_process_are_delivered_in_order_before_its_exit_is_
         assert not pair.end.done()  # the exit status is not known yet
         pair.slot.exited(9)
         assert await pair.end == "killed by SIGKILL"
-        assert [message.ready.pid for message in pair.said] == [1, 2, 3]
+        assert [message.ready.pid for message in pair.received] == [1, 2, 3]
 
     run(test)
 
@@ -70,11 +70,11 @@ def test_messages_are_buffered_while_socket_is_full() -> None:
             pair.slot.send(pb.ToSlot(operator_event=event))
         decoder: FrameDecoder[pb.ToSlot] = FrameDecoder(pb.ToSlot)
         pair.process.setblocking(False)
-        got: list[pb.ToSlot] = []
-        while len(got) < 4:
+        messages: list[pb.ToSlot] = []
+        while len(messages) < 4:
             data = await asyncio.get_running_loop().sock_recv(pair.process, 1 << 20)
-            got += decoder.feed(data)
-        assert all(message.operator_event.payload == payload for message in got)
+            messages += decoder.feed(data)
+        assert all(message.operator_event.payload == payload for message in messages)
         pair.slot.exited(0)
         assert await pair.end == "exit code 0"
         pair.slot.send(pb.ToSlot())  # dropped because the process has exited

@@ -17,9 +17,9 @@ def test_fork_server_keeps_serving_requests_after_a_fork_fails(
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
     monkeypatch.setattr(os, "fork", no_room)
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    with ours, theirs:
-        zygote = Zygote(theirs)
+    ours, peer = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with ours, peer:
+        zygote = Zygote(peer)
         for number, descriptors in ((1, [0, 1, 2]), (2, [0])):  # 2: descriptor limit reached
             request = json.dumps({"fork": number, "kind": "slot"}).encode()
             socket.send_fds(ours, [request], descriptors)

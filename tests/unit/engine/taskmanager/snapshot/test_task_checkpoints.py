@@ -72,7 +72,7 @@ class Played:
         **options: Any,
     ) -> None:
         self.task, self.partition = make_task(spec, gate, restore=restore, **options)
-        self.said: list[pb.FromSlot] = []
+        self.sent: list[pb.FromSlot] = []
         self.woken = threading.Event()
         settings = pb.Checkpointing(
             directory=directory,
@@ -83,7 +83,7 @@ class Played:
         stored = stored_files(0, restore.SerializeToString() if restore else b"", directory)
         clock = self.task._clock
         self.checkpoints = TaskCheckpoints(
-            self.task, settings, clock, self.said.append, self.woken.set, stored
+            self.task, settings, clock, self.sent.append, self.woken.set, stored
         )
         self.task.barriers = self.checkpoints
 
@@ -105,19 +105,19 @@ class Played:
             if not self.checkpoints.write() and self.checkpoints.writes:
                 assert self.woken.wait(DEADLINE_S)
                 self.woken.clear()
-        *_, last = [one for one in self.said if not one.HasField("data_ended")]
+        *_, last = [message for message in self.sent if not message.HasField("data_ended")]
         assert last.HasField("checkpoint_acknowledged"), last
         return last.checkpoint_acknowledged
 
     def declined(self) -> pb.Failure:
         """Write until the checkpoint is declined, and return the reason."""
-        while not self.said:
-            if not self.checkpoints.write() and not self.said:
+        while not self.sent:
+            if not self.checkpoints.write() and not self.sent:
                 assert self.woken.wait(DEADLINE_S)
                 self.woken.clear()
-        (said,) = self.said
-        assert said.checkpoint_declined.checkpoint_id == 1
-        return said.checkpoint_declined.reason
+        (message,) = self.sent
+        assert message.checkpoint_declined.checkpoint_id == 1
+        return message.checkpoint_declined.reason
 
 
 def restore_of(acknowledged: pb.CheckpointAcknowledged, directory: str = "") -> TaskRestore:
@@ -141,7 +141,9 @@ def snapshot_of(acknowledged: pb.CheckpointAcknowledged) -> dict[str, Any]:
 
 
 def records(out: list[Any]) -> list[Any]:
-    return [one for one in flat(out) if not isinstance(one, Watermark | Barrier | EndOfData)]
+    return [
+        element for element in flat(out) if not isinstance(element, Watermark | Barrier | EndOfData)
+    ]
 
 
 def timed(*records_: tuple[Any, int]) -> RecordBatch:
@@ -239,7 +241,9 @@ def test_restore_from_any_point_matches_uninterrupted_run(case: str) -> None:
 
         cut = rng.randrange(len(elements) - 1)
         first = Played(spec, gate := Gate(0), **options)
-        gate.elements.extend((0, one) for one in [*elements[:cut], BARRIER, *elements[cut:]])
+        gate.elements.extend(
+            (0, element) for element in [*elements[:cut], BARRIER, *elements[cut:]]
+        )
         first.run(rng)
         restore = restore_of(first.acknowledged())
         out = first.partition.out
@@ -248,11 +252,11 @@ def test_restore_from_any_point_matches_uninterrupted_run(case: str) -> None:
         second = Played(spec, gate := Gate(0), restore=restore, **options)
         gate.elements.extend((0, element) for element in elements[cut:])
         second.run(rng)
-        again = records(out[: out.index(BARRIER)]) + records(second.partition.out)
+        combined = records(out[: out.index(BARRIER)]) + records(second.partition.out)
         if case == "windows":  # a firing window emits its keys in any order
-            again.sort()
+            combined.sort()
             expected.sort()
-        assert again == expected, f"seed {seed}, snapshot at {cut}"
+        assert combined == expected, f"seed {seed}, snapshot at {cut}"
         for played in (unbroken, first, second):
             played.task.abandon()
 
@@ -269,10 +273,14 @@ def test_barrier_alignment_blocks_fast_input() -> None:
             for side in (0, 1)
         ]
         first = Played(spec, gate := Gate(0, 1), **options)
-        gate.elements += [(0, one) for one in [*sides[0][: cuts[0]], BARRIER, *sides[0][cuts[0] :]]]
+        gate.elements += [
+            (0, element) for element in [*sides[0][: cuts[0]], BARRIER, *sides[0][cuts[0] :]]
+        ]
         first.run(rng)
-        assert gate.blocked == {0} and not first.said
-        gate.elements += [(1, one) for one in [*sides[1][: cuts[1]], BARRIER, *sides[1][cuts[1] :]]]
+        assert gate.blocked == {0} and not first.sent
+        gate.elements += [
+            (1, element) for element in [*sides[1][: cuts[1]], BARRIER, *sides[1][cuts[1] :]]
+        ]
         first.run(rng)
         assert not gate.blocked
         restore = restore_of(first.acknowledged())
@@ -280,10 +288,12 @@ def test_barrier_alignment_blocks_fast_input() -> None:
         first.run(rng)
         expected = sorted(records(first.partition.out))
         assert sum(a + b for _, (a, b) in expected) == sum(
-            one.rows()[0] for side in sides for one in side
+            batch.rows()[0] for side in sides for batch in side
         )
         second = Played(spec, gate := Gate(0, 1), restore=restore, **options)
-        gate.elements += [(side, one) for side in (0, 1) for one in sides[side][cuts[side] :]]
+        gate.elements += [
+            (side, element) for side in (0, 1) for element in sides[side][cuts[side] :]
+        ]
         gate.elements += end
         second.run(rng)
         assert sorted(records(second.partition.out)) == expected, f"seed {seed}, snapshot at {cuts}"
@@ -325,20 +335,22 @@ def test_incremental_checkpoints_store_rocksdb_files_once(tmp_path: Path, place:
         return shared_by(played.acknowledged())
 
     first = Played(spec, gate := Gate(0), **options)
-    one = run_to_checkpoint(first, gate, slice(0, 5), Barrier(1, 0))
-    two = run_to_checkpoint(first, gate, slice(5, 8), Barrier(2, 0, base_id=1))
-    assert one < two and {file[:2] for file in two - one} == {"2."}
+    first_files = run_to_checkpoint(first, gate, slice(0, 5), Barrier(1, 0))
+    second_files = run_to_checkpoint(first, gate, slice(5, 8), Barrier(2, 0, base_id=1))
+    assert first_files < second_files and {file[:2] for file in second_files - first_files} == {
+        "2."
+    }
     last = first.acknowledged()
     statistics = last.statistics
-    assert 0 < statistics.reused_bytes == size(one)
-    assert statistics.state_bytes > size(two)
+    assert 0 < statistics.reused_bytes == size(first_files)
+    assert statistics.state_bytes > size(second_files)
     second = Played(spec, gate := Gate(0), restore=restore_of(last, f"{job}/chk-2"), **options)
-    three = run_to_checkpoint(second, gate, slice(8, 10), Barrier(3, 0, base_id=2))
-    assert two < three
+    third_files = run_to_checkpoint(second, gate, slice(8, 10), Barrier(3, 0, base_id=2))
+    assert second_files < third_files
     assert not run_to_checkpoint(second, gate, slice(0, 0), Barrier(4, 0, whole=True)), (
         "a savepoint's own"
     )
-    assert set(files.names(shared)) == three
+    assert set(files.names(shared)) == third_files
     gate.elements.extend((0, element) for element in elements[10:])
     second.run()
     written = records(first.partition.out) + records(second.partition.out)
@@ -390,8 +402,8 @@ def test_busy_or_backpressured_source_takes_a_consistent_snapshot_when_triggered
             second.task.chain.handle_event("vertex", no_more)
         second.run(rng)
         out = first.partition.out
-        again = records(out[: out.index(BARRIER)]) + records(second.partition.out)
-        assert again == expected, f"seed {seed}"
+        combined = records(out[: out.index(BARRIER)]) + records(second.partition.out)
+        assert combined == expected, f"seed {seed}"
 
 
 def test_backpressure_does_not_delay_the_barrier_of_a_source_without_pending_records() -> None:
@@ -431,7 +443,7 @@ def test_aborted_checkpoint_unblocks_channels_and_next_one_succeeds() -> None:
     played.run()
     assert len(records(played.partition.out)) == 2
     assert played.acknowledged().checkpoint_id == 2
-    assert len(played.said) == 1
+    assert len(played.sent) == 1
 
 
 def test_aborting_a_checkpoint_cancels_a_snapshot_that_is_waiting_for_an_operator() -> None:
@@ -446,7 +458,7 @@ def test_aborting_a_checkpoint_cancels_a_snapshot_that_is_waiting_for_an_operato
     assert not played.partition.out
     played.checkpoints.notify(1, False)
     played.run()
-    assert flat(played.partition.out) == [1] and not played.said
+    assert flat(played.partition.out) == [1] and not played.sent
     assert played.task.quiescent()
 
 
@@ -493,7 +505,7 @@ def test_aborting_a_checkpoint_deletes_its_partially_written_state_file(tmp_path
         assert played.woken.wait(DEADLINE_S)
         played.woken.clear()
     assert list((tmp_path / "chk-1").iterdir()) == []
-    assert not played.said
+    assert not played.sent
 
 
 class Keeps(KeyedProcessFunction):
@@ -501,11 +513,11 @@ class Keeps(KeyedProcessFunction):
 
     def open(self, runtime_context: Any) -> None:
         descriptor = ValueStateDescriptor("kept", Types.PICKLED_BYTE_ARRAY())
-        self.kept = runtime_context.get_state(descriptor)
+        self.state = runtime_context.get_state(descriptor)
 
     def process_element(self, value: Any, ctx: Any) -> Any:
-        before = self.kept.value()
-        self.kept.update([threading.Lock()] if value == 7 else [value])
+        before = self.state.value()
+        self.state.update([threading.Lock()] if value == 7 else [value])
         yield value, before is not None
 
 
@@ -620,8 +632,8 @@ def test_missing_state_file_fails_the_restore_with_a_non_recoverable_error(
         first.run()
         restore = restore_of(first.acknowledged(), checkpoint)
         first.task.abandon()
-        kept = f"{job}/shared" if files.names(f"{job}/shared") else checkpoint
-        lost = f"{kept}/{files.names(kept)[0]}"
+        state_directory = f"{job}/shared" if files.names(f"{job}/shared") else checkpoint
+        lost = f"{state_directory}/{files.names(state_directory)[0]}"
         files.remove(lost)
         with pytest.raises(StateError) as raised:
             Played(spec, Gate(0), restore=restore, **case)
@@ -704,7 +716,7 @@ def test_slow_storage_does_not_block_records_or_grow_memory(
     assert played.checkpoints._writer.state_bytes < 50_000  # type: ignore[union-attr]
     gate.elements.append((0, timed((5, 2))))
     played.run()
-    assert records(played.partition.out)[-1] == (5, 10, [5, 5]) and not played.said
+    assert records(played.partition.out)[-1] == (5, 10, [5, 5]) and not played.sent
     goes_on.set()
     restore = restore_of(played.acknowledged(), str(tmp_path / "chk-1"))
     second = Played(
@@ -771,8 +783,8 @@ def test_task_handles_barriers_after_end_of_data_until_closed() -> None:
         gate.elements += [(channel, Watermark(MAX_WATERMARK)), (channel, EndOfData())]
     assert played.run() is Outcome.IDLE
     assert flat(played.partition.out) == [Watermark(MAX_WATERMARK), EndOfData()]
-    (said,) = played.said
-    assert said.data_ended.attempt_id == "attempt"
+    (message,) = played.sent
+    assert message.data_ended.attempt_id == "attempt"
     assert played.partition.closed is None
     gate.elements += [(0, BARRIER), (1, BARRIER)]
     assert played.run() is Outcome.IDLE
@@ -801,7 +813,7 @@ def test_restored_finished_task_runs_no_user_code() -> None:
     gate.elements += [(0, Watermark(MAX_WATERMARK)), (0, EndOfData()), (0, Barrier(2, 0))]
     assert played.run() is Outcome.IDLE
     assert played.partition.out == [Watermark(MAX_WATERMARK), EndOfData(), Barrier(2, 0)]
-    assert played.said[0].HasField("data_ended")
+    assert played.sent[0].HasField("data_ended")
     assert snapshot_of(played.acknowledged())["vertex"].ended
     played.checkpoints.notify(2, True)
     played.task.close_soon()

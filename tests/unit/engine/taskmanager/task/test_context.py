@@ -15,14 +15,14 @@ from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
 INFO = TaskInfo("job", "name", "vertex", "Map", 1, 2, 128, 0, "attempt")
 
 
-def make_context(said: list[object]) -> TaskOperatorContext:
+def make_context(sent: list[object]) -> TaskOperatorContext:
     services = SlotServices(
         {"key": "value"},
         True,
         ManualClock(5),
         {"words": "/tmp/words"},
-        lambda operator_id, task, payload: said.append((operator_id, task, payload)),
-        lambda attempt_id, operator_id, when_ms: said.append((attempt_id, operator_id, when_ms)),
+        lambda operator_id, task, payload: sent.append((operator_id, task, payload)),
+        lambda attempt_id, operator_id, when_ms: sent.append((attempt_id, operator_id, when_ms)),
     )
     mailbox = TaskMailbox(SlotMailbox(IoLoop("io", print)), lambda action: action())
     blob = OperatorBlob(spec=DiscardSpec())
@@ -31,11 +31,11 @@ def make_context(said: list[object]) -> TaskOperatorContext:
 
 
 def test_context_tags_operator_events_and_timers_with_their_operator_and_task() -> None:
-    said: list[object] = []
-    context = make_context(said)
+    sent: list[object] = []
+    context = make_context(sent)
     context.send_event(b"payload")
     context.register_timer(17)
-    assert said == [("op", INFO, b"payload"), ("attempt", "op", 17)]
+    assert sent == [("op", INFO, b"payload"), ("attempt", "op", 17)]
     assert context.batch
     assert context.clock.now_ms() == 5
     assert context.configuration["key"] == "value"

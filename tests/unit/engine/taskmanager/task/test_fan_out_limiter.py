@@ -4,9 +4,9 @@ from flowyarn_engine.taskmanager.task.fan_out_limiter import FanOutLimiter
 from tests.unit.engine.taskmanager.tasks import Partition, rows
 
 
-def fed(outflow: FanOutLimiter, partition: Partition, wanted: int, per_row: float) -> int:
+def fed(outflow: FanOutLimiter, partition: Partition, requested: int, per_row: float) -> int:
     """Emit `per_row` records for each row that the limiter allows, and return the row count."""
-    count = outflow.rows(wanted)
+    count = outflow.rows(requested)
     partition.emit(rows(*range(round(count * per_row))))
     outflow.measured(count)
     return count
@@ -34,13 +34,13 @@ def test_input_row_limit_is_lower_when_each_row_produces_more_output() -> None:
 
 
 def test_output_with_the_least_capacity_determines_the_input_row_limit() -> None:
-    one, other = Partition(), Partition()
-    outflow = FanOutLimiter([one, other])
+    first, other = Partition(), Partition()
+    outflow = FanOutLimiter([first, other])
     outflow.rows(100)
     other.emit(rows(*range(100)))
-    one.emit(rows(*range(100)))
+    first.emit(rows(*range(100)))
     outflow.measured(100)
-    one.takes, other.takes = 50, 7
+    first.takes, other.takes = 50, 7
     assert outflow.rows(100) == 7
 
 

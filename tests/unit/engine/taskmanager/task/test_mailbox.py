@@ -24,9 +24,9 @@ def mailbox(request: pytest.FixtureRequest) -> Iterator[SlotMailbox]:
 
 
 def seconds_of_wait(mailbox: SlotMailbox, timeout_s: float) -> float:
-    begun = time.monotonic()
+    started = time.monotonic()
     mailbox.wait(timeout_s)
-    return time.monotonic() - begun
+    return time.monotonic() - started
 
 
 def is_woken(mailbox: SlotMailbox) -> bool:

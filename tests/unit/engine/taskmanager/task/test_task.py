@@ -145,7 +145,7 @@ def test_large_batch_on_one_input_does_not_starve_other_input() -> None:
     assert task.run_slice(FOR_EVER) is Outcome.DONE
     first, *_ = out = flat(partition.out)
     assert first == 1 and out.index("rule a") == 1 and out.index("rule b") < out.index(3)
-    assert [one for one in out if isinstance(one, int)] == [1, 2, 3]
+    assert [element for element in out if isinstance(element, int)] == [1, 2, 3]
     assert out.index(Watermark(5)) > out.index(3), "a watermark must not overtake earlier records"
     assert not gate.blocked
 
@@ -217,11 +217,11 @@ def test_records_after_a_deferred_watermark_are_processed_before_the_task_become
 
 def slices(task: Task, partition: Partition) -> list[Any]:
     """Run the task until it is idle, and return the output of each slice."""
-    given: list[Any] = []
+    outputs: list[Any] = []
     while task.run_slice(FOR_EVER) is not Outcome.IDLE:
-        given.append(flat(partition.out))
+        outputs.append(flat(partition.out))
         partition.out.clear()
-    return given
+    return outputs
 
 
 def test_unbatched_flat_map_emits_each_result_before_computing_the_next() -> None:
@@ -240,7 +240,7 @@ def test_unbatched_flat_map_emits_each_result_before_computing_the_next() -> Non
     assert task.run_slice(FOR_EVER) is Outcome.MORE
     assert (flat(partition.out), calls) == ([1], [1])
     partition.out.clear()
-    assert [given for given in slices(task, partition) if given] == [[-1], [2], [-2]]
+    assert [output for output in slices(task, partition) if output] == [[-1], [2], [-2]]
 
 
 def test_emitting_to_an_unconsumed_side_output_does_not_make_the_task_idle() -> None:
@@ -255,7 +255,7 @@ def test_emitting_to_an_unconsumed_side_output_does_not_make_the_task_idle() -> 
     gate.elements.append((0, rows(1, 2)))
     spec = ProcessSpec(function=EmitsSideOutput())
     task, partition = make_task(spec, gate, caution=SingleRecordBudget(FOR_EVER, FOR_EVER))
-    assert [given for given in slices(task, partition) if given] == [[1], [2]]
+    assert [output for output in slices(task, partition) if output] == [[1], [2]]
 
 
 class Burst(SourceFunction):

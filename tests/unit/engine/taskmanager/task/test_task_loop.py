@@ -269,7 +269,7 @@ def test_event_sent_after_coordinator_snapshot_is_delivered_after_task_snapshot(
     (acknowledged,) = harness.messages_of_kind("checkpoint_acknowledged")
     snapshot = TaskSnapshot.FromString(acknowledged.checkpoint_acknowledged.snapshot)
     assert acknowledged.checkpoint_acknowledged.checkpoint_id == 3
-    assert [one.entries for one in snapshot.operators["op"].sections] == [0], "no split yet"
+    assert [section.entries for section in snapshot.operators["op"].sections] == [0], "no split yet"
     assert sorted(Recorded.heard) == ["a", "b", "c", "complete 3"]
 
 
@@ -307,19 +307,19 @@ def test_processing_time_timer_fires_only_after_the_clock_passes_its_timestamp()
     harness.loop._turn()
     (entry,) = harness.loop._running
     assert entry.task is not None
-    told: list[int] = []
-    entry.task.chain.advance_processing_time = lambda _, now_ms: told.append(now_ms)  # type: ignore[method-assign]
+    times: list[int] = []
+    entry.task.chain.advance_processing_time = lambda _, now_ms: times.append(now_ms)  # type: ignore[method-assign]
     harness.loop._clock = clock = ManualClock(1000)
     harness.loop.services.register_timer("attempt", "op", 1000)
     harness.loop._fire_timers()
-    assert told == []
+    assert times == []
     clock.advance(1)
     harness.loop._fire_timers()
-    assert told == [1000]
+    assert times == [1000]
     harness.loop.services.register_timer("attempt", "op", 1002)
     clock.advance(5000)
     harness.loop._fire_timers()
-    assert told == [1000, 6000]
+    assert times == [1000, 6000]
     harness.shut_down()
     harness.loop.run()
 
@@ -355,19 +355,19 @@ def test_other_tasks_on_the_thread_flush_their_output_before_a_blocking_function
     other = Harness(MapSpec(function=lambda value: value))
     other.deploy()
     other.loop._turn()
-    (beside,) = other.loop._running
-    assert beside.task is not None
-    harness.loop._running.append(beside)
+    (running,) = other.loop._running
+    assert running.task is not None
+    harness.loop._running.append(running)
     entry.slice_ms = 0.0
     harness.loop._clock = clock = ManualClock(1000)
     due: list[float] = []
     entry.task.run_slice = lambda _: clock.advance(250) or Outcome.MORE  # type: ignore[method-assign]
-    beside.task.flush_ahead = due.append  # type: ignore[method-assign]
+    running.task.flush_ahead = due.append  # type: ignore[method-assign]
     harness.loop._run_task(entry)
     assert due == [], "the function is not yet known to block"
     harness.loop._run_task(entry)
     assert due == [1500]
-    harness.loop._running.remove(beside)
-    for one in (harness, other):
-        one.shut_down()
-        one.loop.run()
+    harness.loop._running.remove(running)
+    for instance in (harness, other):
+        instance.shut_down()
+        instance.loop.run()

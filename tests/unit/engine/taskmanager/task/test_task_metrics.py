@@ -116,7 +116,9 @@ def test_busy_time_is_split_into_computing_time_waiting_time_and_engine_overhead
     while task.queued_records:
         task.run_slice(FOR_EVER)
     values = reporter.collect(task, 0).values
-    parts = [values[f"busy{one}TimeMsPerSecond"] for one in ("Computing", "Waiting", "Engine")]
+    parts = [
+        values[f"busy{activity}TimeMsPerSecond"] for activity in ("Computing", "Waiting", "Engine")
+    ]
     assert sum(parts) == pytest.approx(values["busyTimeMsPerSecond"])
     assert values[f"busy{part}TimeMsPerSecond"] > 0.6 * sum(parts)
 

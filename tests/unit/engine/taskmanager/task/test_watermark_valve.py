@@ -125,16 +125,16 @@ def test_watermark_is_monotonic_under_random_events() -> None:
         valve = WatermarkValve(3)
         last = NO_TIMESTAMP
         for _ in range(60):
-            channel, what = rng.randrange(3), rng.randrange(10)
-            if what < 7:
-                given = valve.watermark(channel, rng.randrange(100))
-            elif what < 9:
-                given = valve.status(channel, rng.random() < 0.5).watermark
+            channel, choice = rng.randrange(3), rng.randrange(10)
+            if choice < 7:
+                watermark = valve.watermark(channel, rng.randrange(100))
+            elif choice < 9:
+                watermark = valve.status(channel, rng.random() < 0.5).watermark
             else:
-                given = valve.end(channel).watermark
-            if given is not None:
-                assert given > last
-                last = given
+                watermark = valve.end(channel).watermark
+            if watermark is not None:
+                assert watermark > last
+                last = watermark
             assert valve.current == last
 
 

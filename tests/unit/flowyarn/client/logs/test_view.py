@@ -36,7 +36,7 @@ class Machine:
         self.files[process, name] = self.files.get((process, name), b"") + raw
 
     def poll(self) -> LogListing:
-        found = []
+        files = []
         for (process, name), data in list(self.files.items()):
             if process in self.silent:
                 continue
@@ -50,10 +50,10 @@ class Machine:
                 for start in range(0, len(left), 1000):
                     yield left[start : start + 1000]
 
-            one = LogProcess(process, TASK_MANAGER, "host", process)
+            log_process = LogProcess(process, TASK_MANAGER, "host", process)
             over = self.ended or process in self.complete
-            found.append(LogFile(one, name, len(data), 1.8e9, 0, over, read))
-        return LogListing(found, self.ended)
+            files.append(LogFile(log_process, name, len(data), 1.8e9, 0, over, read))
+        return LogListing(files, self.ended)
 
 
 class Follower:
@@ -115,9 +115,9 @@ def test_log_files_are_selected_by_full_name_or_by_extension() -> None:
     machine.write("a", "prelaunch.out", "YARN's\n")
     assert read_lines(machine, files=".out") == ["printed"]
     assert read_lines(machine, files="taskmanager.out") == ["printed"]
-    told: list[str] = []
-    assert not list(LogView(machine, LogFilter(files="out"), told.append, pytest.fail).lines())
-    assert told == [
+    notices: list[str] = []
+    assert not list(LogView(machine, LogFilter(files="out"), notices.append, pytest.fail).lines())
+    assert notices == [
         "no file matches out; available files: prelaunch.out, taskmanager.log, taskmanager.out"
     ]
 
@@ -155,9 +155,9 @@ def test_since_option_omits_lines_older_than_the_given_time() -> None:
     for second in range(3000):
         machine.write("a", "x.log", f"{stamp(second, str(second))} {'-' * 60}\nmore\n")
     since = module.time_of(stamp(2995, ""), 0)
-    got = read_lines(machine, since=since)
-    assert [text.split()[3] for text in got[::2]] == ["2995", "2996", "2997", "2998", "2999"]
-    assert got[1::2] == ["more"] * 5
+    lines = read_lines(machine, since=since)
+    assert [text.split()[3] for text in lines[::2]] == ["2995", "2996", "2997", "2998", "2999"]
+    assert lines[1::2] == ["more"] * 5
     assert len(machine.reads) == 1 and machine.reads[0][1] > 0
 
 
@@ -167,9 +167,9 @@ def test_grep_shows_whole_multiline_messages(pattern: str) -> None:
     machine.write("a", "a.log", f"{stamp(1, 'other')}\n  and more\n")
     machine.write("a", "a.log", "\n".join([stamp(2, "[4f2a] failed"), *trace, stamp(3, "x"), ""]))
     machine.write("a", "a.out", "printed\nline 7\n")  # each line is a separate message
-    shown = read_lines(machine, grep=(re.compile(pattern),))
+    lines = read_lines(machine, grep=(re.compile(pattern),))
     printed = ["line 7"] if pattern == "line 7" else []
-    assert shown == [stamp(2, "[4f2a] failed"), *trace, *printed]
+    assert lines == [stamp(2, "[4f2a] failed"), *trace, *printed]
 
 
 def test_grep_option_shows_a_whole_multiline_message_split_across_two_polls() -> None:
@@ -195,12 +195,12 @@ def test_follow_mode_yields_all_lines_before_it_ends() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nha")
     follower = Follower(machine)
-    got = follower.follow_lines(
+    lines = follower.follow_lines(
         lambda: machine.write("a", "x.log", "lf\ntwo"),
         lambda: None,
         lambda: machine.write("b", "y.log", "other\n"),
     )
-    assert got == ["one", "half", "other", "two"]  # "two" has no trailing newline
+    assert lines == ["one", "half", "other", "two"]  # "two" has no trailing newline
 
 
 def test_unchanged_file_is_not_read_again() -> None:
@@ -214,20 +214,20 @@ def test_unchanged_file_is_not_read_again() -> None:
 def test_partial_last_line_is_shown_when_process_ends() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nlast words")
-    got: list[str] = []
+    lines: list[str] = []
     follower = Follower(machine)
-    follower.steps = [lambda: machine.complete.add("a"), lambda: got.append("|")]
+    follower.steps = [lambda: machine.complete.add("a"), lambda: lines.append("|")]
     for line in follower.view.follow():
-        got.append(line.text)
-    assert got == ["one", "last words", "|"]
+        lines.append(line.text)
+    assert lines == ["one", "last words", "|"]
 
 
 def test_interrupted_read_resumes_at_last_offset() -> None:
     machine = Machine(breaks_after=7)
     machine.write("a", "x.log", "one\ntwo\nthree\n")
     follower = Follower(machine)
-    got = follower.follow_lines(lambda: None, lambda: setattr(machine, "breaks_after", None))
-    assert got == ["one", "two", "three"]
+    lines = follower.follow_lines(lambda: None, lambda: setattr(machine, "breaks_after", None))
+    assert lines == ["one", "two", "three"]
     assert follower.reports == ["the node does not answer"]
 
 
@@ -247,16 +247,18 @@ def test_truncated_file_is_read_from_start() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\ntwo\n")
     follower = Follower(machine)
-    got = follower.follow_lines(lambda: machine.files.update({("a", "x.log"): b"new\n"}))
-    assert got == ["one", "two", "new"]
+    lines = follower.follow_lines(lambda: machine.files.update({("a", "x.log"): b"new\n"}))
+    assert lines == ["one", "two", "new"]
 
 
 def test_file_replaced_by_longer_file_is_detected() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\n")
     follower = Follower(machine)
-    got = follower.follow_lines(lambda: machine.files.update({("a", "x.log"): b"another\nfile\n"}))
-    assert got == ["one", "another", "file"]
+    lines = follower.follow_lines(
+        lambda: machine.files.update({("a", "x.log"): b"another\nfile\n"})
+    )
+    assert lines == ["one", "another", "file"]
 
 
 def test_rotation_does_not_lose_or_duplicate_lines() -> None:
@@ -279,8 +281,8 @@ def test_rotation_does_not_lose_or_duplicate_lines() -> None:
         rotate("7\n", "8\n")
         machine.write("a", "x.log", "9\n")
 
-    got = Follower(machine).follow_lines(first, second)
-    assert sorted(got) == [str(n) for n in range(1, 10)]
+    lines = Follower(machine).follow_lines(first, second)
+    assert sorted(lines) == [str(n) for n in range(1, 10)]
 
 
 def test_failed_poll_is_retried() -> None:
@@ -296,10 +298,10 @@ def test_failed_poll_is_retried() -> None:
         return poll()
 
     machine.poll = flaky  # type: ignore[method-assign]
-    got = follower.follow_lines(
+    lines = follower.follow_lines(
         lambda: None, lambda: None, lambda: machine.write("a", "x.log", "two\n")
     )
-    assert got == ["one", "two"]
+    assert lines == ["one", "two"]
     assert follower.reports == ["the ResourceManager cannot be reached: refused"]
 
 
@@ -329,9 +331,9 @@ def test_log_viewer_waits_for_yarn_log_aggregation() -> None:
 def test_wait_for_log_aggregation_times_out() -> None:
     machine = Machine()
     machine.poll = lambda: LogListing((), False, settling=True)  # type: ignore[method-assign]
-    told: list[str] = []
-    assert list(LogView(machine, LogFilter(), told.append, lambda _: None).lines()) == []
-    assert len(told) == 1 and "try again later" in told[0]
+    notices: list[str] = []
+    assert list(LogView(machine, LogFilter(), notices.append, lambda _: None).lines()) == []
+    assert len(notices) == 1 and "try again later" in notices[0]
 
 
 @pytest.mark.parametrize("seed", range(30))
@@ -359,7 +361,7 @@ def test_every_line_is_yielded_exactly_once_under_random_failures(seed: int) -> 
         for name, data in pending.items():
             machine.write(name, "x.log", data)
 
-    got: dict[str, list[str]] = {}
+    by_process: dict[str, list[str]] = {}
     for text in Follower(machine).follow_lines(*[step] * 30, last):
-        got.setdefault(text.split()[0], []).append(text)
-    assert got == {name: lines for name, lines in expected.items() if lines}
+        by_process.setdefault(text.split()[0], []).append(text)
+    assert by_process == {name: lines for name, lines in expected.items() if lines}

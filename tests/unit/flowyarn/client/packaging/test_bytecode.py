@@ -66,8 +66,8 @@ def test_compiled_bytecode_is_cached(tmp_path: Path) -> None:
     cache = tmp_path / "cache"
     cache.mkdir()
     first = compiled(source, TEXT.encode(), cache)
-    (kept,) = cache.iterdir()
-    kept.write_bytes(b"kept")
+    (cached,) = cache.iterdir()
+    cached.write_bytes(b"kept")
     assert first is not None
     assert compiled(source, TEXT.encode(), cache) == first[:16] + b"kept"
 

@@ -51,7 +51,7 @@ def test_user_modules_are_pickled_by_value_when_pyflink_is_aliased_to_flowyarn(m
 
 
 def test_modules_are_pickled_by_reference_without_hook(monkeypatch):
-    finders = [one for one in sys.meta_path if not isinstance(one, Hook)]
+    finders = [finder for finder in sys.meta_path if not isinstance(finder, Hook)]
     monkeypatch.setattr(sys, "meta_path", finders)
     with pickle_program_by_value_if_hooked():
         assert not cloudpickle.list_registry_pickle_by_value()

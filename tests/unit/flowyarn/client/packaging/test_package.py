@@ -20,13 +20,13 @@ from flowyarn.errors import ProgramError
 @pytest.fixture(autouse=True)
 def no_modules(monkeypatch):
     """Disable module discovery, which would package the test modules under pytest."""
-    monkeypatch.setattr(packaging, "program_modules", lambda known: ({}, []))
+    monkeypatch.setattr(packaging, "program_modules", lambda already_shipped: ({}, []))
     monkeypatch.setattr(packaging, "import_roots", list)
 
 
-def package(embedded=False, **said):
-    said.setdefault("configuration", {})
-    return package_pipeline(Pipeline(name="job", sinks=[], **said), embedded=embedded)
+def package(embedded=False, **options):
+    options.setdefault("configuration", {})
+    return package_pipeline(Pipeline(name="job", sinks=[], **options), embedded=embedded)
 
 
 def names_in(data):
@@ -47,21 +47,21 @@ def directory(tmp_path):
 def test_python_files_are_shipped_unchanged(tmp_path):
     file = tmp_path / "lib.py"
     file.write_text("x = 1")
-    found = package(python_files=(str(file), f"file://{file}"))
-    digest, name = found.environment.python_files[0].split(":")
-    assert (name, found.blobs[digest]) == ("lib.py", b"x = 1")
-    assert len(found.environment.python_files) == 2 and len(found.blobs) == 1
+    packaged = package(python_files=(str(file), f"file://{file}"))
+    digest, name = packaged.environment.python_files[0].split(":")
+    assert (name, packaged.blobs[digest]) == ("lib.py", b"x = 1")
+    assert len(packaged.environment.python_files) == 2 and len(packaged.blobs) == 1
 
 
 def test_zip_includes_the_directory_name_only_if_the_directory_is_a_python_package(directory):
-    found = package(python_files=(str(directory),))
-    digest, name = found.environment.python_files[0].split(":")
+    packaged = package(python_files=(str(directory),))
+    digest, name = packaged.environment.python_files[0].split(":")
     assert name == "mine.zip"
-    assert names_in(found.blobs[digest]) == ["one.py", "sub/two.py"]
+    assert names_in(packaged.blobs[digest]) == ["one.py", "sub/two.py"]
     (directory / "__init__.py").touch()
-    found = package(python_files=(str(directory),))
-    digest, _ = found.environment.python_files[0].split(":")
-    assert names_in(found.blobs[digest]) == [
+    packaged = package(python_files=(str(directory),))
+    digest, _ = packaged.environment.python_files[0].split(":")
+    assert names_in(packaged.blobs[digest]) == [
         "mine/__init__.py",
         "mine/one.py",
         "mine/sub/two.py",
@@ -111,10 +111,10 @@ def test_archives_and_requirements_are_shipped_through_shared_storage_if_availab
         configuration={"python.archives": f"{file}#here,{url}"},
         python_requirements=("requirements.txt", None),
     )
-    found = package_pipeline(pipeline, embedded=False, store=store)
-    environment = found.environment
-    assert found.blobs == {}
-    first, second = (one.split(":") for one in environment.archives)
+    packaged = package_pipeline(pipeline, embedded=False, store=store)
+    environment = packaged.environment
+    assert packaged.blobs == {}
+    first, second = (archive.split(":") for archive in environment.archives)
     assert first[1:] == ["data.tar.gz", "here"]
     assert second[1:] == ["elsewhere.zip", "elsewhere.zip"]
     assert environment.stored[first[0]] == f"hdfs:///envs/{first[0]}.tar.gz"
@@ -136,31 +136,31 @@ def test_dependencies_already_on_hdfs_are_referenced_by_url_instead_of_uploaded(
         python_archives=((archive, "data"),),
         python_requirements=(packages, None),
     )
-    found = package_pipeline(pipeline, embedded=False)
-    assert found.blobs == {}
-    assert found.environment.digest == "2" * 64
-    assert found.environment.stored == {"1" * 64: archive, "2" * 64: packages}
+    packaged = package_pipeline(pipeline, embedded=False)
+    assert packaged.blobs == {}
+    assert packaged.environment.digest == "2" * 64
+    assert packaged.environment.stored == {"1" * 64: archive, "2" * 64: packages}
 
 
 def test_archive_target_directory_defaults_to_file_name(tmp_path):
     file = tmp_path / "data.tar.gz"
     file.write_bytes(b"x")
-    found = package(python_archives=((str(file), "here"), (str(file), None)))
-    first, second = (one.split(":")[1:] for one in found.environment.archives)
+    packaged = package(python_archives=((str(file), "here"), (str(file), None)))
+    first, second = (archive.split(":")[1:] for archive in packaged.environment.archives)
     assert (first, second) == (["data.tar.gz", "here"], ["data.tar.gz", "data.tar.gz"])
 
 
 def test_requirements_file_is_shipped_with_its_directory_of_cached_packages(tmp_path, directory):
     file = tmp_path / "requirements.txt"
     file.write_text("x==1")
-    found = package(python_requirements=(str(file), str(directory)))
-    digest, name, packages = found.environment.requirements.split(":")
-    assert (name, found.blobs[digest]) == ("requirements.txt", b"x==1\n")
-    assert names_in(found.blobs[packages]) == ["one.py", "sub/two.py"]
+    packaged = package(python_requirements=(str(file), str(directory)))
+    digest, name, packages = packaged.environment.requirements.split(":")
+    assert (name, packaged.blobs[digest]) == ("requirements.txt", b"x==1\n")
+    assert names_in(packaged.blobs[packages]) == ["one.py", "sub/two.py"]
 
 
 @pytest.mark.parametrize(
-    ("said", "reason"),
+    ("options", "reason"),
     [
         ({"python_files": ("/no/lib.py",)}, "the Python file does not exist: /no/lib.py"),
         ({"python_files": ("{tmp}/x.txt",)}, "cannot import from"),
@@ -174,43 +174,45 @@ def test_requirements_file_is_shipped_with_its_directory_of_cached_packages(tmp_
         ({"python_files": ("nothing://x/y.py",)}, "cannot be read"),
     ],
 )
-def test_invalid_dependencies_are_rejected_with_reason(tmp_path, said, reason):
+def test_invalid_dependencies_are_rejected_with_reason(tmp_path, options, reason):
     (tmp_path / "x.txt").touch()
     (tmp_path / "directory.zip").mkdir()
-    said = eval(repr(said).replace("{tmp}", str(tmp_path)))
+    options = eval(repr(options).replace("{tmp}", str(tmp_path)))
     with pytest.raises(ProgramError, match=reason):
-        package(**said)
+        package(**options)
 
 
 def test_job_inherits_the_client_sys_path_only_in_embedded_execution():
-    found = package(embedded=True).environment
-    here = dict.fromkeys(str(Path(one).absolute()) for one in sys.path)
-    assert list(found.local_paths) == list(here)
-    assert found.working_directory == str(Path.cwd())
+    environment = package(embedded=True).environment
+    here = dict.fromkeys(str(Path(path).absolute()) for path in sys.path)
+    assert list(environment.local_paths) == list(here)
+    assert environment.working_directory == str(Path.cwd())
     remote = package(embedded=False).environment
     assert not remote.local_paths
     assert remote.working_directory == str(Path.cwd())
 
 
 def test_packaging_tolerates_deleted_working_directory(tmp_path, monkeypatch):
-    gone = tmp_path / "gone"
-    gone.mkdir()
-    monkeypatch.chdir(gone)
+    deleted = tmp_path / "gone"
+    deleted.mkdir()
+    monkeypatch.chdir(deleted)
     monkeypatch.setattr(sys, "path", ["beside", *sys.path])
-    gone.rmdir()
-    found = package(embedded=True).environment
-    assert found.local_paths and not [one for one in found.local_paths if "beside" in one]
+    deleted.rmdir()
+    environment = package(embedded=True).environment
+    assert environment.local_paths and not [
+        path for path in environment.local_paths if "beside" in path
+    ]
 
 
 def test_python_executable_option_sets_task_interpreter():
-    found = package(configuration={"python.executable": "/opt/python"})
-    assert found.environment.python_executable == "/opt/python"
+    packaged = package(configuration={"python.executable": "/opt/python"})
+    assert packaged.environment.python_executable == "/opt/python"
 
 
 def test_dependencies_from_configuration_are_shipped(tmp_path):
     for name in ("lib.py", "data.zip", "requirements.txt"):
         (tmp_path / name).write_text(name)
-    found = package(
+    environment = package(
         configuration={
             "python.files": f"{tmp_path}/lib.py",
             "python.archives": f"{tmp_path}/data.zip#here",
@@ -218,10 +220,10 @@ def test_dependencies_from_configuration_are_shipped(tmp_path):
             "python.pythonpath": "/a:/b",
         }
     ).environment
-    assert found.python_files[0].endswith(":lib.py")
-    assert found.archives[0].endswith(":data.zip:here")
-    assert found.requirements.endswith(":requirements.txt")
-    assert list(found.local_paths) == ["/a", "/b"]
+    assert environment.python_files[0].endswith(":lib.py")
+    assert environment.archives[0].endswith(":data.zip:here")
+    assert environment.requirements.endswith(":requirements.txt")
+    assert list(environment.local_paths) == ["/a", "/b"]
 
 
 def test_distributed_cache_files_are_shipped_only_if_tasks_cannot_read_them_directly(tmp_path):
@@ -241,10 +243,10 @@ def test_distributed_cache_files_are_shipped_only_if_tasks_cannot_read_them_dire
 def test_user_modules_are_shipped_to_a_cluster_but_not_in_embedded_execution(tmp_path, monkeypatch):
     (tmp_path / "beside.py").touch()
     modules = {"beside.py": tmp_path / "beside.py"}
-    monkeypatch.setattr(packaging, "program_modules", lambda known: (modules, []))
+    monkeypatch.setattr(packaging, "program_modules", lambda already_shipped: (modules, []))
     monkeypatch.setattr(packaging, "import_roots", lambda: [tmp_path])
-    found = package()
-    digest, name = found.environment.python_files[0].split(":")
-    assert (name, names_in(found.blobs[digest])) == ("program.zip", ["beside.py"])
+    packaged = package()
+    digest, name = packaged.environment.python_files[0].split(":")
+    assert (name, names_in(packaged.blobs[digest])) == ("program.zip", ["beside.py"])
     here = package(embedded=True).environment
     assert not here.python_files and here.local_paths[-1] == str(tmp_path)

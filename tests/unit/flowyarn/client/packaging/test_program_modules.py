@@ -29,12 +29,12 @@ def write(tmp_path, monkeypatch):
         del sys.modules[name]
 
 
-def found_in(directory, known=()):
+def found_in(directory, already_shipped=()):
     """Return the names of the shipped files under `directory`.
 
     The filter excludes this test module, which is also shipped.
     """
-    files = program_modules(known)[0]
+    files = program_modules(already_shipped)[0]
     return sorted(name for name, path in files.items() if path.is_relative_to(directory))
 
 
@@ -45,7 +45,7 @@ def test_imported_user_modules_are_shipped_from_any_sys_path_directory(tmp_path,
         importlib.import_module(name)
     far = ["flow_far/__init__.py", "flow_far/data.txt", "flow_far/late.py"]
     assert found_in(tmp_path) == ["flow_beside.py", *far]
-    assert found_in(tmp_path, known=[str(tmp_path / "flow_beside.py")]) == far
+    assert found_in(tmp_path, already_shipped=[str(tmp_path / "flow_beside.py")]) == far
     roots = import_roots()
     assert tmp_path in roots and tmp_path / "flow_lib" in roots
 
@@ -111,4 +111,4 @@ def test_aliases_in_sys_modules_are_not_shipped_as_separate_modules(tmp_path, wr
     monkeypatch.setitem(sys.modules, "flow_flowyarn", importlib.import_module("flowyarn"))
     monkeypatch.setitem(sys.modules, "flow_made_by_hand", SimpleNamespace(__file__="x.py"))
     assert found_in(tmp_path) == ["flow_named.py"]
-    assert not any(Path(one).is_relative_to("flow_flowyarn") for one in program_modules()[0])
+    assert not any(Path(path).is_relative_to("flow_flowyarn") for path in program_modules()[0])

@@ -52,10 +52,10 @@ def test_requirements_are_installed_once(tmp_path, packages, capfd):
         file = str(tmp_path / "requirements.txt")
         return install_requirements(file, str(packages))
 
-    found = install()
-    assert (found / "flowtest.py").read_text() == "x = 42"
+    installed = install()
+    assert (installed / "flowtest.py").read_text() == "x = 42"
     assert "installing" in capfd.readouterr().err
-    assert install() == found
+    assert install() == installed
     assert capfd.readouterr().err == ""
 
 
@@ -65,8 +65,8 @@ def test_modules_installed_from_requirements_are_not_shipped_as_user_code(
     tmp_path, packages, monkeypatch
 ):
     """Program modules are shipped without sibling files, such as NumPy's shared libraries."""
-    found = install_requirements(str(tmp_path / "requirements.txt"), str(packages))
-    monkeypatch.syspath_prepend(str(found))
+    installed = install_requirements(str(tmp_path / "requirements.txt"), str(packages))
+    monkeypatch.syspath_prepend(str(installed))
     monkeypatch.delitem(sys.modules, "flowtest", raising=False)
     assert importlib.import_module("flowtest").x == 42
     assert "flowtest.py" not in program_modules()[0]
@@ -126,8 +126,8 @@ def test_changed_constraints_trigger_new_installation(tmp_path, packages):
     (tmp_path / "requirements.txt").write_text("-c versions.txt\nflowtest\n")
     for version, code in ("1.0", "x = 42"), ("2.0", "x = 43"):
         (tmp_path / "versions.txt").write_text(f"flowtest=={version}")
-        found = install_requirements(str(tmp_path / "requirements.txt"), str(packages))
-        assert (found / "flowtest.py").read_text() == code
+        installed = install_requirements(str(tmp_path / "requirements.txt"), str(packages))
+        assert (installed / "flowtest.py").read_text() == code
 
 
 class Store:

@@ -43,9 +43,9 @@ def strategy(checkpoints=None, size=None):
     return builder.build()
 
 
-def sink_of(path, wanted, compactor=CONCAT):
+def sink_of(path, compact_strategy, compactor=CONCAT):
     builder = FileSink.for_row_format(str(path), Encoder.simple_string_encoder())
-    builder.with_bucket_assigner(FirstLetter()).enable_compact(wanted, compactor)
+    builder.with_bucket_assigner(FirstLetter()).enable_compact(compact_strategy, compactor)
     builder.with_rolling_policy(RollingPolicy.on_checkpoint_rolling_policy())
     return pickle.loads(pickle.dumps(builder.build()))
 
@@ -57,8 +57,8 @@ def prepared(sink, writer_context, *checkpoints):
         context = writer_context(subtask, 2, f"attempt{subtask}", checkpointed=True)
         writer = sink.create_writer(context)
         for context.checkpoint_id, records in enumerate(checkpoints, 1):
-            mine = [f"{record}.{subtask}" for record in records]
-            writer.write_batch(RecordBatch.from_rows(mine), 0)
+            subtask_records = [f"{record}.{subtask}" for record in records]
+            writer.write_batch(RecordBatch.from_rows(subtask_records), 0)
             writer.flush(False)
             committables += writer.prepare_commit()
         writer.close()
@@ -76,7 +76,7 @@ def _read(path):
 
 
 def lines(directory):
-    return sorted(line for _, some in shown(directory) for line in some)
+    return sorted(line for _, lines in shown(directory) for line in lines)
 
 
 def test_compaction_produces_one_file_per_bucket(tmp_path, writer_context):
@@ -86,7 +86,7 @@ def test_compaction_produces_one_file_per_bucket(tmp_path, writer_context):
     assert committer.commit(committables) == []
     assert committer.commit(committables[:1]) == [], "a checkpoint may repeat committables"
     files = shown(tmp_path)
-    assert [some for _, some in files] == [["a1.0", "a1.1", "a2.0", "a2.1"], ["b1.0", "b1.1"]]
+    assert [lines for _, lines in files] == [["a1.0", "a1.1", "a2.0", "a2.1"], ["b1.0", "b1.1"]]
     assert all(Path(path).name.startswith("compacted-part-") for path, _ in files)
     assert not list(tmp_path.glob(".*"))
 
@@ -98,7 +98,7 @@ def small(bucket, number, checkpoint_id, size):
 
 
 @pytest.mark.parametrize(
-    ("wanted", "at", "waits"),
+    ("compact_strategy", "at", "waits"),
     [
         (strategy(checkpoints=1), 1, []),
         (strategy(checkpoints=2), 1, ["a0", "a1", "b0"]),
@@ -110,7 +110,7 @@ def small(bucket, number, checkpoint_id, size):
     ],
 )
 def test_compaction_waits_until_the_checkpoint_count_or_size_threshold_is_reached(
-    wanted, at, waits
+    compact_strategy, at, waits
 ):
     there = {
         "a0": small("a", 0, 1, 10),
@@ -119,9 +119,9 @@ def test_compaction_waits_until_the_checkpoint_count_or_size_threshold_is_reache
         "b0": small("b", 0, 1, 4),
         "b1": small("b", 1, 2 if at < 3 else 3, 5),
     }
-    there = {name: one for name, one in there.items() if one.checkpoint_id <= at}
-    found = awaits_more_files(list(there.values()), wanted, at)
-    assert [name for name, held in zip(there, found, strict=True) if held] == waits
+    there = {name: file for name, file in there.items() if file.checkpoint_id <= at}
+    verdicts = awaits_more_files(list(there.values()), compact_strategy, at)
+    assert [name for name, is_waiting in zip(there, verdicts, strict=True) if is_waiting] == waits
 
 
 class Disk:
@@ -150,12 +150,12 @@ class Disk:
 def test_compaction_recovers_from_crash_at_any_point(tmp_path, writer_context, monkeypatch, where):
     import fsspec
 
-    expected = sorted(f"{one}.{sub}" for one in ("a1", "a2", "b2", "a3") for sub in (0, 1))
+    expected = sorted(f"{record}.{sub}" for record in ("a1", "a2", "b2", "a3") for sub in (0, 1))
     for step in itertools.count():
         directory = tmp_path / str(step) if where == "disk" else f"memory://killed/{step}"
         sink = sink_of(directory, strategy(checkpoints=1))
         committables = prepared(sink, writer_context, ["a1"], ["a2", "b2"], ["a3"])
-        before = [one for one in committables if one.checkpoint_id < 3]
+        before = [committable for committable in committables if committable.checkpoint_id < 3]
         with monkeypatch.context() as patch:
             disk = Disk(patch, directory)
             disk.left = step
@@ -217,9 +217,11 @@ def test_commit_fails_if_the_files_to_compact_were_written_on_another_machine(
     tmp_path, writer_context
 ):
     sink = sink_of(tmp_path, strategy(checkpoints=1))
-    one, *_ = prepared(sink, writer_context, ["a1"])
-    part = Part(one.parts[0].path.replace("attempt0", "elsewhere"), 5, closed=True)
-    elsewhere = SmallFile(one.target, (part,), one.directory_id + 1, checkpoint_id=1)
+    committable, *_ = prepared(sink, writer_context, ["a1"])
+    part = Part(committable.parts[0].path.replace("attempt0", "elsewhere"), 5, closed=True)
+    elsewhere = SmallFile(
+        committable.target, (part,), committable.directory_id + 1, checkpoint_id=1
+    )
     with pytest.raises(OutputError, match="it was written on another machine"):
         sink.create_committer().commit([elsewhere])
 
@@ -247,7 +249,7 @@ def test_compaction_supports_delimiter_and_custom_compactor(tmp_path, writer_con
     ]:
         sink = sink_of(tmp_path / name, strategy(size=1000), compactor)
         sink.create_committer().commit(prepared(sink, writer_context, ["a1"]))
-        assert [some for _, some in shown(tmp_path / name)] == [expected]
+        assert [lines for _, lines in shown(tmp_path / name)] == [expected]
 
 
 def test_identical_file_compactor_leaves_files_unchanged(tmp_path, writer_context):
@@ -255,7 +257,7 @@ def test_identical_file_compactor_leaves_files_unchanged(tmp_path, writer_contex
     committables = prepared(sink, writer_context, ["a1"])
     assert not sink.defers_commits
     sink.create_committer().commit(committables)
-    assert [some for _, some in shown(tmp_path)] in ([["a1.0"], ["a1.1"]], [["a1.1"], ["a1.0"]])
+    assert [lines for _, lines in shown(tmp_path)] in ([["a1.0"], ["a1.1"]], [["a1.1"], ["a1.0"]])
 
 
 def test_cancelled_job_commits_pending_files_uncompacted(tmp_path, writer_context):
@@ -263,7 +265,7 @@ def test_cancelled_job_commits_pending_files_uncompacted(tmp_path, writer_contex
     committer = sink.create_committer()
     committer.skip_slow_work()
     committer.commit(prepared(sink, writer_context, ["a1"]))
-    assert sorted(some for _, some in shown(tmp_path)) == [["a1.0"], ["a1.1"]]
+    assert sorted(lines for _, lines in shown(tmp_path)) == [["a1.0"], ["a1.1"]]
 
 
 def test_pending_files_are_committed_after_compaction_is_disabled(tmp_path, writer_context):

@@ -27,6 +27,6 @@ def test_retried_overwrite_commit_deletes_the_old_files_but_keeps_the_new_ones(
         patched.setattr(fs, "remove", unreachable)
         left = _Committer(FileCommitter(None), "-2-").commit(committables)
     assert left == committables[1:2]
-    assert sorted(one.name for one in tmp_path.iterdir()) == ["part-1-0", "part-2-0"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["part-1-0", "part-2-0"]
     assert _Committer(FileCommitter(None), "-2-").commit(committables) == []
-    assert [one.name for one in tmp_path.iterdir()] == ["part-2-0"]
+    assert [path.name for path in tmp_path.iterdir()] == ["part-2-0"]

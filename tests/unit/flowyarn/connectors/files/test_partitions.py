@@ -32,9 +32,9 @@ def test_records_are_grouped_by_partition_directory_in_arrival_order(keys: list[
     for row in rows:
         left = tuple([row[name] for name in TYPE.get_field_names() if name not in keys])
         expected.setdefault(buckets.get_bucket_id(row, 0), []).append(left)
-    found = list(buckets.group_by_bucket(RecordBatch.from_rows(rows, type_info=TYPE), 0))
-    assert {directory: list(map(tuple, part.rows())) for directory, part in found} == expected
-    assert [directory for directory, _ in found] == list(expected), (
+    parts = list(buckets.group_by_bucket(RecordBatch.from_rows(rows, type_info=TYPE), 0))
+    assert {directory: list(map(tuple, part.rows())) for directory, part in parts} == expected
+    assert [directory for directory, _ in parts] == list(expected), (
         "partitions must be in arrival order"
     )
 

@@ -55,14 +55,14 @@ def test_only_committed_files_are_visible(tmp_path, writer_context):
     sink = sink_of(tmp_path)
     writer = sink.create_writer(writer_context())
     writer.write_batch(batch("a", "b"), 0)
-    (one,) = all_files(tmp_path)
-    assert one.name.startswith(".part-") and ".inprogress." in one.name
+    (file,) = all_files(tmp_path)
+    assert file.name.startswith(".part-") and ".inprogress." in file.name
     writer.flush(True)
     assert visible(tmp_path) == []
     commit(sink, writer)
-    (one,) = all_files(tmp_path)
-    assert one.name.startswith("part-") and one.name.endswith("-0")
-    assert one.read_text() == "a\nb\n"
+    (file,) = all_files(tmp_path)
+    assert file.name.startswith("part-") and file.name.endswith("-0")
+    assert file.read_text() == "a\nb\n"
     writer.close()
 
 
@@ -147,10 +147,10 @@ def test_in_progress_file_is_committed_at_checkpointed_length(tmp_path, writer_c
 
     sink.clean_up("job-sink", state, lambda _: False)
     old.write_batch(batch("late record from an unreachable writer"), 0)
-    (one,) = visible(tmp_path)
-    assert one.read_text() == "kept\n"
+    (file,) = visible(tmp_path)
+    assert file.read_text() == "kept\n"
     sink.clean_up("job-sink", state, lambda _: False)
-    assert sorted(all_files(tmp_path)) == sorted([one, other]), "another job's files must remain"
+    assert sorted(all_files(tmp_path)) == sorted([file, other]), "another job's files must remain"
     old.close()
 
     writer = sink.create_writer(writer_context(attempt="second", restored=1), state)
@@ -173,14 +173,14 @@ def test_running_job_loses_no_data_when_another_job_restores_its_savepoint(
     writer.write_batch(batch("after"), 0)
     if not is_shown:
         sink.clean_up("another-sink", savepoint, lambda _: False)
-        (one,) = visible(tmp_path)
-        assert one.read_text() == "before\n"
+        (file,) = visible(tmp_path)
+        assert file.read_text() == "before\n"
     writer.flush(True)
     commit(sink, writer)
     writer.close()
     sink.clean_up("another-sink", savepoint, lambda _: False)
-    (one,) = all_files(tmp_path)
-    assert one.read_text() == "before\nafter\n"
+    (file,) = all_files(tmp_path)
+    assert file.read_text() == "before\nafter\n"
 
 
 def test_checkpointed_in_progress_file_survives_writer_close(tmp_path, writer_context):
@@ -211,8 +211,8 @@ def test_files_roll_on_checkpoint_if_file_system_can_lose_open_files(writer_cont
         assert writer.snapshot_state(1) == []
         commit(sink, writer)
         writer.close()
-        (one,) = memory.ls("/sink", detail=False)
-        assert memory.cat(one) == b"a\n" and one.startswith("/sink/part-")
+        (file,) = memory.ls("/sink", detail=False)
+        assert memory.cat(file) == b"a\n" and file.startswith("/sink/part-")
     finally:
         memory.rm("/sink", recursive=True)
 
@@ -225,8 +225,8 @@ def test_missing_file_counts_as_committed_unless_written_on_another_machine(
     writer.write_batch(batch("a"), 0)
     writer.flush(True)
     (pending,) = commit(sink, writer)
-    (one,) = visible(tmp_path)
-    one.unlink()
+    (file,) = visible(tmp_path)
+    file.unlink()
     assert not sink.create_committer().commit([pending])
     assert "Cannot commit a file that no longer exists" in caplog.text
     elsewhere = dataclasses.replace(pending, directory_id=pending.directory_id + 1)
@@ -275,9 +275,9 @@ def test_part_names_and_time_buckets_follow_configuration(tmp_path, writer_conte
     writer.write_batch(batch("b"), 0)
     writer.flush(True)
     commit(sink, writer)
-    one, two = visible(tmp_path)
-    assert one.parent.name != two.parent.name and one.parent.name.endswith("h")
-    assert one.name.startswith("p-") and one.name.endswith("-0.txt")
+    first, second = visible(tmp_path)
+    assert first.parent.name != second.parent.name and first.parent.name.endswith("h")
+    assert first.name.startswith("p-") and first.name.endswith("-0.txt")
     writer.close()
 
 
@@ -334,8 +334,8 @@ def test_bulk_format_sink_rolls_part_files_only_on_checkpoint(tmp_path, writer_c
 
 def test_aborted_parquet_file_raises_no_unraisable_exception(tmp_path, writer_context, monkeypatch):
     """The pyarrow writer tries to write the footer when it is garbage collected."""
-    said = []
-    monkeypatch.setattr(sys, "unraisablehook", said.append)
+    unraisable = []
+    monkeypatch.setattr(sys, "unraisablehook", unraisable.append)
     kind = Types.ROW_NAMED(["n"], [Types.LONG()])
     sink = FileSink.for_bulk_format(str(tmp_path), ParquetBulkWriters.for_row_type(kind)).build()
     writer = sink.create_writer(writer_context(input_type=kind))
@@ -343,7 +343,7 @@ def test_aborted_parquet_file_raises_no_unraisable_exception(tmp_path, writer_co
     writer.close()
     del writer
     gc.collect()
-    assert said == [] and list(tmp_path.iterdir()) == []
+    assert unraisable == [] and list(tmp_path.iterdir()) == []
 
 
 def test_invalid_date_format_and_time_zone_are_rejected():

@@ -43,7 +43,7 @@ def _tables() -> TableEnvironment:
 
 
 @pytest.mark.parametrize(
-    ("condition", "wanted"),
+    ("condition", "expected"),
     [
         ("d = 'a' AND x = 1", 'd = "a"'),
         ("'b' < d AND n BETWEEN 1 AND 3", 'd > "b" and n >= 1 and n <= 3'),
@@ -54,15 +54,15 @@ def _tables() -> TableEnvironment:
         ("UPPER(d) = 'A' AND d IS NOT NULL", ""),
     ],
 )
-def test_predicates_convert_to_partition_filter(condition: str, wanted: str) -> None:
+def test_predicates_convert_to_partition_filter(condition: str, expected: str) -> None:
     tables = _tables()
     tables.execute_sql(
         "CREATE TABLE t (x INT, d STRING, n INT, e DATE) WITH ('connector' = 'datagen')"
     )
     relation = tables.sql_query(f"SELECT x FROM t WHERE {condition}")._relation
-    given = conjuncts(relation.condition)  # type: ignore[attr-defined]
+    predicates = conjuncts(relation.condition)  # type: ignore[attr-defined]
     fields = relation.inputs[0].fields
-    assert partition_filter(given, fields, ("d", "n", "e")) == wanted
+    assert partition_filter(predicates, fields, ("d", "n", "e")) == expected
 
 
 def test_flink_table_round_trips_through_metastore_parameters() -> None:
@@ -80,11 +80,11 @@ def test_flink_table_round_trips_through_metastore_parameters() -> None:
     parameters = flink_tables.to_parameters(table)
     assert flink_tables.is_flink_table(parameters)
     assert parameters["flink.schema.1.data-type"] == "DECIMAL(10, 2)"
-    again = flink_tables.read("t", parameters)
-    assert flink_tables.to_parameters(again) == parameters
-    tables.create_table("again", again)
-    shown = [
-        next(iter(tables.execute_sql(f"SHOW CREATE TABLE {one}").collect()))[0]
-        for one in ("t", "again")
+    restored = flink_tables.read("t", parameters)
+    assert flink_tables.to_parameters(restored) == parameters
+    tables.create_table("again", restored)
+    statements = [
+        next(iter(tables.execute_sql(f"SHOW CREATE TABLE {name}").collect()))[0]
+        for name in ("t", "again")
     ]
-    assert shown[0].partition("(")[2] == shown[1].partition("(")[2]
+    assert statements[0].partition("(")[2] == statements[1].partition("(")[2]

@@ -6,7 +6,7 @@ from flowyarn.connectors.jdbc.placeholders import count_placeholders, with_place
 
 
 @pytest.mark.parametrize(
-    ("sql", "wanted"),
+    ("sql", "expected"),
     [
         ("INSERT INTO t VALUES (?, ?)", "INSERT INTO t VALUES (%s, %s)"),
         (
@@ -19,10 +19,10 @@ from flowyarn.connectors.jdbc.placeholders import count_placeholders, with_place
     ],
 )
 def test_question_marks_in_quotes_and_comments_are_not_treated_as_placeholders(
-    sql: str, wanted: str
+    sql: str, expected: str
 ) -> None:
-    assert with_placeholders(sql, "format") == wanted
-    assert count_placeholders(sql) == wanted.count("%s")
+    assert with_placeholders(sql, "format") == expected
+    assert count_placeholders(sql) == expected.count("%s")
 
 
 def test_placeholders_follow_driver_paramstyle() -> None:

@@ -55,7 +55,7 @@ def test_source_converts_values_to_declared_types(
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "wanted"),
+    ("kind", "value", "expected"),
     [
         (Types.BOOLEAN(), b"\x00", False),
         (Types.BOOLEAN(), 1, True),
@@ -77,10 +77,10 @@ def test_source_converts_values_to_declared_types(
     ],
 )
 def test_converter_maps_driver_values_to_declared_type(
-    kind: TypeInformation, value: Any, wanted: Any
+    kind: TypeInformation, value: Any, expected: Any
 ) -> None:
-    ((found,),) = converter_to([kind], ["a"])([(value,)])
-    assert (found, type(found)) == (wanted, type(wanted))
+    ((converted,),) = converter_to([kind], ["a"])([(value,)])
+    assert (converted, type(converted)) == (expected, type(expected))
 
 
 def test_converter_rejects_unconvertible_value() -> None:
@@ -138,8 +138,8 @@ def test_numeric_between_parameter_ranges_have_no_gaps_or_overlaps(
     least: int, greatest: int
 ) -> None:
     for size in (1, 3, 2_000):
-        made = JdbcNumericBetweenParametersProvider(least, greatest).of_batch_size(size)
-        ranges = made.get_parameter_values()
+        provider = JdbcNumericBetweenParametersProvider(least, greatest).of_batch_size(size)
+        ranges = provider.get_parameter_values()
         numbers = [number for first, last in ranges for number in range(first, last + 1)]
         assert numbers == list(range(least, greatest + 1))
         assert all(last - first < size for first, last in ranges)

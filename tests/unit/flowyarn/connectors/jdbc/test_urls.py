@@ -19,7 +19,7 @@ def url_of(url: str, user: str | None = None, password: str | None = None) -> st
 
 
 @pytest.mark.parametrize(
-    ("url", "wanted"),
+    ("url", "expected"),
     [
         ("jdbc:mysql://db:3307/shop", "mysql+pymysql://db:3307/shop"),
         ("jdbc:mysql://db/shop?useSSL=false&serverTimezone=UTC", "mysql+pymysql://db/shop"),
@@ -35,8 +35,8 @@ def url_of(url: str, user: str | None = None, password: str | None = None) -> st
         ("mysql+mysqldb://me:pw@db/shop", "mysql+mysqldb://me:pw@db/shop"),
     ],
 )
-def test_url_is_translated_to_sqlalchemy_url(url: str, wanted: str) -> None:
-    assert url_of(url) == wanted
+def test_url_is_translated_to_sqlalchemy_url(url: str, expected: str) -> None:
+    assert url_of(url) == expected
 
 
 def test_credentials_can_be_passed_separately_from_url() -> None:

@@ -26,23 +26,29 @@ class Cluster:
     """A fake cluster with earliest, latest and committed offsets per partition."""
 
     def __init__(self, **partitions: tuple[int, int]) -> None:
-        self.offsets = {partition(name): one for name, one in partitions.items()}
+        self.offsets = {partition(name): value for name, value in partitions.items()}
         self.group: Offsets = {}
         self.error: Exception | None = None
 
-    def partitions(self, wanted: Subscription) -> set[KafkaTopicPartition]:
+    def partitions(self, subscription: Subscription) -> set[KafkaTopicPartition]:
         if self.error is not None:
             raise self.error
-        return {one for one in self.offsets if wanted.has(one.topic)}
+        return {
+            topic_partition
+            for topic_partition in self.offsets
+            if subscription.has(topic_partition.topic)
+        }
 
     def earliest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        return {one: self.offsets[one][0] for one in partitions}
+        return {partition: self.offsets[partition][0] for partition in partitions}
 
     def latest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        return {one: self.offsets[one][1] for one in partitions}
+        return {partition: self.offsets[partition][1] for partition in partitions}
 
     def committed(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        return {one: self.group[one] for one in partitions if one in self.group}
+        return {
+            partition: self.group[partition] for partition in partitions if partition in self.group
+        }
 
 
 class Context:
@@ -50,7 +56,7 @@ class Context:
 
     def __init__(self) -> None:
         self.readers: list[int] = []
-        self.given: dict[str, int] = {}
+        self.assigned: dict[str, int] = {}
         self.ended: list[int] = []
         self.look: Callable[[], None] | None = None
 
@@ -58,8 +64,8 @@ class Context:
         return self.readers
 
     def assign_split(self, split: KafkaPartitionSplit, subtask_index: int) -> None:
-        assert subtask_index in self.readers and split.split_id not in self.given
-        self.given[split.split_id] = split.offset
+        assert subtask_index in self.readers and split.split_id not in self.assigned
+        self.assigned[split.split_id] = split.offset
 
     def signal_no_more_splits(self, subtask_index: int) -> None:
         self.ended.append(subtask_index)
@@ -67,10 +73,10 @@ class Context:
     def call_async(self, work: Any, handler: Any, *, period_ms: int | None = None) -> None:
         def look() -> None:
             try:
-                found, error = work(), None
+                result, error = work(), None
             except Exception as raised:
-                found, error = None, raised
-            handler(found, error)
+                result, error = None, raised
+            handler(result, error)
 
         self.look = look
 
@@ -88,67 +94,67 @@ def enumerator(
     interval_ms: int | None = None,
     restored: Any = None,
 ) -> KafkaEnumerator:
-    wanted = Subscription(pattern="[ab]")
+    subscription = Subscription(pattern="[ab]")
     starting = starting or KafkaOffsetsInitializer.earliest()
-    made = KafkaEnumerator(
+    kafka_enumerator = KafkaEnumerator(
         context,  # type: ignore[arg-type]
         lambda: cluster,
-        wanted,
+        subscription,
         starting,
         stopping,
         interval_ms,
         restored,
     )
-    made.start()
-    return made
+    kafka_enumerator.start()
+    return kafka_enumerator
 
 
-def join(context: Context, made: KafkaEnumerator, *readers: int) -> None:
+def join(context: Context, kafka_enumerator: KafkaEnumerator, *readers: int) -> None:
     for reader in readers:
         context.readers.append(reader)
-        made.add_reader(reader)
+        kafka_enumerator.add_reader(reader)
 
 
 def test_each_partition_is_assigned_once_regardless_of_registration_order() -> None:
     context, cluster = Context(), Cluster(a0=(3, 9), a1=(0, 9), b0=(0, 0), c0=(0, 9))
-    made = enumerator(context, cluster)
-    join(context, made, 0)
+    kafka_enumerator = enumerator(context, cluster)
+    join(context, kafka_enumerator, 0)
     assert context.look is not None
     context.look()
-    join(context, made, 1)
-    assert context.given == {"a-0": 3, "a-1": 0, "b-0": 0} and context.ended == []
+    join(context, kafka_enumerator, 1)
+    assert context.assigned == {"a-0": 3, "a-1": 0, "b-0": 0} and context.ended == []
     splits = [KafkaPartitionSplit("a", number, 0) for number in range(4)]
-    assert sorted(owner(one, 2) for one in splits) == [0, 0, 1, 1]
+    assert sorted(owner(split, 2) for split in splits) == [0, 0, 1, 1]
 
 
 def test_new_partitions_start_at_earliest_offset_even_after_restore() -> None:
     context, cluster = Context(), Cluster(a0=(0, 9))
     latest = KafkaOffsetsInitializer.latest()
-    made = enumerator(context, cluster, latest, interval_ms=1)
-    join(context, made, 0, 1)
+    kafka_enumerator = enumerator(context, cluster, latest, interval_ms=1)
+    join(context, kafka_enumerator, 0, 1)
     assert context.look is not None
     context.look()
     cluster.offsets[partition("a1")] = 0, 5
     context.look()
     cluster.error = InputError("not there")
     context.look()  # A failed periodic discovery does not fail the job.
-    assert context.given == {"a-0": 9, "a-1": 0}
+    assert context.assigned == {"a-0": 9, "a-1": 0}
 
-    state = made.snapshot_state(1)
+    state = kafka_enumerator.snapshot_state(1)
     cluster.error = None
     cluster.offsets[partition("a2")] = 0, 5
     context = Context()
-    made = enumerator(context, cluster, latest, interval_ms=1, restored=state)
-    join(context, made, 0, 1)
+    kafka_enumerator = enumerator(context, cluster, latest, interval_ms=1, restored=state)
+    join(context, kafka_enumerator, 0, 1)
     assert context.look is not None
     context.look()
-    assert context.given == {"a-2": 0}  # The readers restore the other splits.
+    assert context.assigned == {"a-2": 0}  # The readers restore the other splits.
 
 
 def test_topic_pattern_matches_full_name_and_excludes_internal_topics() -> None:
     assert not Subscription(pattern="a").has("ab")
-    wanted = Subscription(pattern=".*")
-    assert wanted.has("a") and not wanted.has("__consumer_offsets")
+    subscription = Subscription(pattern=".*")
+    assert subscription.has("a") and not subscription.has("__consumer_offsets")
 
 
 def test_failed_initial_discovery_fails_job() -> None:
@@ -162,35 +168,35 @@ def test_failed_initial_discovery_fails_job() -> None:
 
 def test_bounded_source_skips_empty_partitions_and_signals_no_more_splits() -> None:
     context, cluster = Context(), Cluster(a0=(0, 9), a1=(4, 4))
-    made = enumerator(context, cluster, stopping=KafkaOffsetsInitializer.latest())
-    join(context, made, 0, 1)
+    kafka_enumerator = enumerator(context, cluster, stopping=KafkaOffsetsInitializer.latest())
+    join(context, kafka_enumerator, 0, 1)
     assert context.ended == [] and context.look is not None
     context.look()
-    assert context.given == {"a-0": 0} and context.ended == [0, 1]
+    assert context.assigned == {"a-0": 0} and context.ended == [0, 1]
 
     context = Context()
-    made = enumerator(
+    kafka_enumerator = enumerator(
         context,
         cluster,
         stopping=KafkaOffsetsInitializer.latest(),
-        restored=made.snapshot_state(1),
+        restored=kafka_enumerator.snapshot_state(1),
     )
-    join(context, made, 0)
-    assert context.look is None and context.ended == [0] and context.given == {}
+    join(context, kafka_enumerator, 0)
+    assert context.look is None and context.ended == [0] and context.assigned == {}
 
 
 def test_snapshot_contains_unassigned_splits() -> None:
     context, cluster = Context(), Cluster(a0=(0, 9))
-    made = enumerator(context, cluster)
+    kafka_enumerator = enumerator(context, cluster)
     assert context.look is not None
     context.look()
-    state = made.snapshot_state(1)
-    join(context, made, 0, 1)
-    assert context.given == {"a-0": 0}
+    state = kafka_enumerator.snapshot_state(1)
+    join(context, kafka_enumerator, 0, 1)
+    assert context.assigned == {"a-0": 0}
     context = Context()
-    made = enumerator(context, cluster, restored=state)
-    join(context, made, 0, 1)
-    assert context.given == {"a-0": 0}
+    kafka_enumerator = enumerator(context, cluster, restored=state)
+    join(context, kafka_enumerator, 0, 1)
+    assert context.assigned == {"a-0": 0}
 
 
 @pytest.mark.parametrize(
@@ -207,8 +213,8 @@ def test_offsets_initializer_resolves_offsets(
 ) -> None:
     cluster = Cluster(a0=(0, 9), b0=(1, 7))
     cluster.group = {partition("a0"): 5}
-    found = initializer.resolve([partition("a0"), partition("b0")], cluster)  # type: ignore[arg-type]
-    assert found == {partition("a0"): a, partition("b0"): b}
+    offsets = initializer.resolve([partition("a0"), partition("b0")], cluster)  # type: ignore[arg-type]
+    assert offsets == {partition("a0"): a, partition("b0"): b}
 
 
 def test_missing_committed_offset_fails_without_reset_strategy() -> None:

@@ -65,7 +65,7 @@ class Message:
 
 
 class Fetcher:
-    """A fake fetcher that returns the messages in `fetched` and records calls in `asked`."""
+    """A fake fetcher that returns the messages in `fetched` and records calls in `calls`."""
 
     commits_succeeded, commits_failed = 3, 1
 
@@ -73,7 +73,7 @@ class Fetcher:
         self.committed = {("t", 0): 2}
         self.ends = {("t", 0): 100}
         self.fetched: list[list[Message]] = []
-        self.asked: list[Any] = []
+        self.calls: list[Any] = []
 
     def start(self) -> None:
         pass
@@ -85,7 +85,7 @@ class Fetcher:
         return 12, 20
 
     def __getattr__(self, name: str) -> Any:
-        return lambda *arguments: self.asked.append((name, *arguments))
+        return lambda *arguments: self.calls.append((name, *arguments))
 
 
 class Clock:
@@ -166,7 +166,7 @@ def test_reader_emits_records_of_each_partition_up_to_its_stopping_offset() -> N
         ("1", "end"),
         InputStatus.END_OF_INPUT,
     ]
-    assert ("unassign", ("t", 0)) in fetcher.asked
+    assert ("unassign", ("t", 0)) in fetcher.calls
 
 
 def test_partition_eof_before_stopping_offset_does_not_finish_split() -> None:
@@ -183,7 +183,7 @@ def test_paused_partitions_buffer_messages_until_resumed() -> None:
     assert reader.poll_next(9) is InputStatus.NOTHING_AVAILABLE
     reader.pause_or_resume_splits([], ["t-0"])
     assert taken(reader.poll_next(9)) == ("0", "0", "1")
-    assert fetcher.asked[-2:] == [("pause", [("t", 0)], True), ("pause", [("t", 0)], False)]
+    assert fetcher.calls[-2:] == [("pause", [("t", 0)], True), ("pause", [("t", 0)], False)]
 
 
 def test_offsets_are_committed_on_checkpoint_completion() -> None:
@@ -195,7 +195,7 @@ def test_offsets_are_committed_on_checkpoint_completion() -> None:
     reader.snapshot_state(2)
     reader.notify_checkpoint_complete(2)
     reader.notify_checkpoint_complete(1)  # Subsumed by checkpoint 2.
-    commits = [one for one in fetcher.asked if one[0] == "commit"]
+    commits = [request for request in fetcher.calls if request[0] == "commit"]
     assert commits == [("commit", {("t", 0): 2, ("t", 1): 1})]
 
 
@@ -204,11 +204,11 @@ def test_offsets_are_committed_periodically_and_on_close() -> None:
     Clock.now = 1
     reader.poll_next(1)
     reader.poll_next(1)
-    assert fetcher.asked[1:] == []
+    assert fetcher.calls[1:] == []
     Clock.now = 101
     reader.poll_next(1)
     reader.close()
-    assert fetcher.asked[1:] == [("commit", {("t", 0): 4}), ("commit", {("t", 0): 4}), ("stop",)]
+    assert fetcher.calls[1:] == [("commit", {("t", 0): 4}), ("commit", {("t", 0): 4}), ("stop",)]
 
 
 def test_error_for_an_offset_deleted_from_kafka_reports_the_number_of_lost_records() -> None:

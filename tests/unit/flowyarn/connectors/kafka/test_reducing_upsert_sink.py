@@ -32,17 +32,17 @@ class RecordingWriter(SinkWriter):
 
 
 def seen() -> list[Any]:
-    found = list(written)
+    messages = list(written)
     written.clear()
-    return found
+    return messages
 
 
 @pytest.fixture
 def harness() -> Iterator[OperatorHarness]:
     written.clear()
     sink = ReducingUpsertSink(Recording(), [1], max_rows=3, interval_ms=1000)
-    with OperatorHarness(SinkSpec(sink=sink), checkpointed=True) as made:
-        yield made
+    with OperatorHarness(SinkSpec(sink=sink), checkpointed=True) as harness:
+        yield harness
 
 
 def test_sink_writes_last_row_per_key(harness: OperatorHarness) -> None:

@@ -57,10 +57,10 @@ class First(SimpleStringSchema):
 
 
 def test_messages_contain_keys_timestamps_and_headers() -> None:
-    made = schema(
-        key_serialization_schema=First(), header_provider=lambda one: {"size": b"%d" % len(one)}
+    serializer = schema(
+        key_serialization_schema=First(), header_provider=lambda value: {"size": b"%d" % len(value)}
     )
-    assert made.messages(["ab", "c"], [1_000, NO_TIMESTAMP]) == [
+    assert serializer.messages(["ab", "c"], [1_000, NO_TIMESTAMP]) == [
         Messages(
             "orders",
             ["ab", "c"],
@@ -73,8 +73,8 @@ def test_messages_contain_keys_timestamps_and_headers() -> None:
 
 
 def test_strings_are_encoded_in_the_charset_of_the_serialization_schema() -> None:
-    made = schema(value_serialization_schema=SimpleStringSchema("latin-1"))
-    assert made.messages(["é"], None) == [Messages("orders", ["é"], [b"\xe9"])]
+    serializer = schema(value_serialization_schema=SimpleStringSchema("latin-1"))
+    assert serializer.messages(["é"], None) == [Messages("orders", ["é"], [b"\xe9"])]
 
 
 class ByLength(KafkaTopicSelector):
@@ -82,7 +82,7 @@ class ByLength(KafkaTopicSelector):
         return f"length-{len(data)}"
 
 
-@pytest.mark.parametrize("selector", [ByLength(), lambda one: f"length-{len(one)}"])
+@pytest.mark.parametrize("selector", [ByLength(), lambda value: f"length-{len(value)}"])
 def test_topic_selector_routes_records(selector: Any) -> None:
     assert schema(topic_selector=selector).messages(["a", "bb", "c"], [1, 2, 3]) == [
         Messages("length-1", ["a", "c"], ["a", "c"], timestamps=[1, 3]),
@@ -155,7 +155,7 @@ class Outlet:
         self.topics.add(messages.topic)
         self.sent += len(messages.values)
         self.kafka.partitions += partitions or []
-        return sum(len(one or "") for one in messages.values)
+        return sum(len(value or "") for value in messages.values)
 
     def flush(self) -> None:
         self.kafka.flushed += 1
@@ -228,8 +228,10 @@ def test_transactional_id_is_reused_only_after_its_transaction_completes(kafka: 
     kafka.change(first.id, "CompleteCommit")
     [third], [fourth] = write(writer, "d"), write(writer, "e")
     assert third.id == "mine-0a-12ef12ef12ef12ef-1-2"
-    again = next(one for one in (fourth, *write(writer, "f")) if one.id == first.id)
-    assert (again.generation, again.epoch) == (1, 1)
+    reused = next(
+        transaction for transaction in (fourth, *write(writer, "f")) if transaction.id == first.id
+    )
+    assert (reused.generation, reused.epoch) == (1, 1)
 
 
 def test_more_producers_are_created_in_advance_when_producer_creation_is_slow(kafka: Kafka) -> None:
@@ -245,9 +247,9 @@ def test_more_producers_are_created_in_advance_when_producer_creation_is_slow(ka
     for _ in range(6):
         assert maker.take(0.001) is None
         admitted.release()
-        taken = maker.take(5)
-        assert taken is not None
-        names.append(taken.id)
+        producer = maker.take(5)
+        assert producer is not None
+        names.append(producer.id)
         ahead.append(len(maker._pending_producers))
     assert ahead == [1, 2, 3, 4, 4, 4]
     assert len({*names}) == 6, "each producer should have a unique transactional ID"

@@ -34,19 +34,19 @@ class Brokers:
     ):
         self.answers = list(answers)
         self.states = states or {}
-        self.taken: dict[str, int] = {}
-        self.asked: list[str] = []
+        self.timeouts: dict[str, int] = {}
+        self.requests: list[str] = []
         self.closed = 0
 
     def end(self, transaction: Transaction) -> int:
-        self.asked.append(transaction.id)
+        self.requests.append(transaction.id)
         answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
         if isinstance(answer, Exception):
             raise answer
         return answer
 
     def take(self, transactional_id: str, timeout_ms: int) -> int:
-        self.taken[transactional_id] = timeout_ms
+        self.timeouts[transactional_id] = timeout_ms
         return 0
 
     def describe(self, transactional_id: str) -> TransactionState | None:
@@ -75,9 +75,11 @@ def client(brokers: Brokers) -> TransactionClient:
 def test_commit_is_retried_until_it_succeeds(answers: list[int | Exception]) -> None:
     brokers = Brokers(*answers)
     client(brokers).commit(ONE)
-    assert len(brokers.asked) == len(answers)
+    assert len(brokers.requests) == len(answers)
     # Codes 14 to 16 mean that the coordinator may have changed, so the client reconnects.
-    assert brokers.closed == len({14, 15, 16} & {one for one in answers if one in (14, 15, 16)})
+    assert brokers.closed == len(
+        {14, 15, 16} & {answer for answer in answers if answer in (14, 15, 16)}
+    )
 
 
 @pytest.mark.parametrize("answer", [47, 48, 49, 90])
@@ -93,7 +95,7 @@ def test_commit_of_aborted_transaction_raises_lost_transaction_error(
 
 
 @pytest.mark.parametrize(
-    "later",
+    "state",
     [
         replace(STATE, state="CompleteCommit"),
         replace(STATE, state="Ongoing", timeout_ms=timeout_of(6, 900_000)),
@@ -102,9 +104,9 @@ def test_commit_of_aborted_transaction_raises_lost_transaction_error(
     ],
 )
 def test_transaction_counts_as_committed_if_a_later_transaction_reused_its_id(
-    later: TransactionState,
+    state: TransactionState,
 ) -> None:
-    client(Brokers(90, states={ONE.id: later})).commit(ONE)
+    client(Brokers(90, states={ONE.id: state})).commit(ONE)
 
 
 def test_authorization_error_names_missing_acl() -> None:
@@ -127,7 +129,7 @@ def test_committer_can_be_configured_to_ignore_transactions_that_kafka_aborted()
         KafkaCommitter(client(Brokers(90))).commit([ONE])
     brokers = Brokers(90, 0)
     assert KafkaCommitter(client(brokers), ignore_lost=True).commit([ONE, ONE]) == []
-    assert len(brokers.asked) == 2
+    assert len(brokers.requests) == 2
 
 
 def test_transaction_cleanup_aborts_only_open_transactions_of_the_same_sink() -> None:
@@ -145,12 +147,12 @@ def test_transaction_cleanup_aborts_only_open_transactions_of_the_same_sink() ->
     assert client(brokers).clear("orders", "0a", lambda _: False) == 2
     # The generation is preserved, so that a repeated commit is not mistaken for that of another
     # transaction.
-    assert brokers.taken == {"orders-0a-12ef-0-3": 105, "orders-0a-12ef-1-0": 105}
+    assert brokers.timeouts == {"orders-0a-12ef-0-3": 105, "orders-0a-12ef-1-0": 105}
 
 
 def test_reuse_count_of_a_transactional_id_is_encoded_in_the_transaction_timeout() -> None:
     timeouts = [timeout_of(generation, 900_000) for generation in range(100)]
-    assert len({one % 100 for one in timeouts}) == 100
+    assert len({timeout % 100 for timeout in timeouts}) == 100
     assert min(timeouts) == 899_900 and max(timeouts) < 900_000
 
 

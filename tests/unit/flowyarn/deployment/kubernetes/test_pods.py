@@ -51,8 +51,8 @@ def test_pod_commands_refer_to_python_modules_that_exist() -> None:
 def test_task_manager_has_no_service_account_token_by_default() -> None:
     plain = task_manager_pod("mine", configuration())["spec"]
     assert plain["automountServiceAccountToken"] is False
-    given = configuration(**{"taskmanager.service-account": "reader"})
-    spec = task_manager_pod("mine", given)["spec"]
+    options = configuration(**{"taskmanager.service-account": "reader"})
+    spec = task_manager_pod("mine", options)["spec"]
     assert "automountServiceAccountToken" not in spec
     assert spec["serviceAccountName"] == "reader"
 
@@ -86,13 +86,13 @@ spec:
     assert pod["metadata"]["labels"]["team"] == "data"
     assert pod["metadata"]["labels"]["app"] == "mine"
     assert spec["priorityClassName"] == "high"
-    assert [one["name"] for one in spec["volumes"]][0] == "scratch"
-    assert {one["mountPath"] for one in main["volumeMounts"]} >= {"/scratch", "/db"}
+    assert [volume["name"] for volume in spec["volumes"]][0] == "scratch"
+    assert {mount["mountPath"] for mount in main["volumeMounts"]} >= {"/scratch", "/db"}
     assert {"name": "REGION", "value": "north"} in main["env"]
 
 
 @pytest.mark.parametrize(
-    ("key", "value", "what"),
+    ("key", "value", "message"),
     [
         ("env.secretKeyRef", "env:PASSWORD,secret:db", "key is missing"),
         ("taskmanager.tolerations", "gpu", "invalid entry"),
@@ -100,7 +100,7 @@ spec:
     ],
 )
 def test_invalid_kubernetes_options_are_rejected_when_building_a_pod_spec(
-    key: str, value: str, what: str
+    key: str, value: str, message: str
 ) -> None:
-    with pytest.raises(ConfigurationError, match=what):
+    with pytest.raises(ConfigurationError, match=message):
         task_manager_pod("mine", configuration(**{key: value}))

@@ -32,17 +32,17 @@ def work(tmp_path: Path) -> Path:
 def packed(work: Path, program: str, *, imports: tuple[str, ...] = (), **more: Any) -> Any:
     entry = more.pop("entry", None)
     path = work.parent / "program.zip"
-    said = package_program(
+    description = package_program(
         find_program(str(work / program), entry=entry), ["--x", "1"], more, imports, path
     )
     with zipfile.ZipFile(path) as archive:
-        return said, set(archive.namelist())
+        return description, set(archive.namelist())
 
 
 def test_package_includes_transitive_local_imports_of_script(work: Path) -> None:
-    said, names = packed(work, "job.py")
-    assert said["program"]["target"] == "program/main/job.py"
-    assert said["program"]["arguments"] == ["--x", "1"]
+    description, names = packed(work, "job.py")
+    assert description["program"]["target"] == "program/main/job.py"
+    assert description["program"]["arguments"] == ["--x", "1"]
     modules = {"job", "near", "far", "deep", "package/__init__", "package/inner"}
     assert names == {f"main/{name}.py" for name in modules}
 
@@ -50,7 +50,7 @@ def test_package_includes_transitive_local_imports_of_script(work: Path) -> None
 def test_application_package_includes_local_python_files_and_import_path_entries(
     work: Path,
 ) -> None:
-    said, names = packed(
+    description, names = packed(
         work,
         "unused.py",
         imports=(f"{work}/near.py", f"{work}/lib"),
@@ -59,8 +59,8 @@ def test_application_package_includes_local_python_files_and_import_path_entries
         python_requirements=["hdfs://h/0123.tar.gz", None],
         parallelism=3,
     )
-    assert said["program"]["search_paths"] == ["program/imports/0", "program/imports/1/lib"]
-    assert said["context"] == {
+    assert description["program"]["search_paths"] == ["program/imports/0", "program/imports/1/lib"]
+    assert description["context"] == {
         "python_files": ["program/files/near.py", "hdfs://h/far.zip"],
         "python_archives": [["hdfs://h/4567.zip", "data"]],
         "python_requirements": ["hdfs://h/0123.tar.gz", None],
@@ -70,9 +70,9 @@ def test_application_package_includes_local_python_files_and_import_path_entries
 
 
 def test_application_package_includes_the_entry_point_module_and_its_imports(work: Path) -> None:
-    said, names = packed(work, "near.py", entry="near:main")
-    assert said["program"]["kind"] == "entry"
-    assert said["program"]["search_paths"] == ["program/main"]
+    description, names = packed(work, "near.py", entry="near:main")
+    assert description["program"]["kind"] == "entry"
+    assert description["program"]["search_paths"] == ["program/main"]
     assert "main/near.py" in names and "main/package/inner.py" in names
 
 
@@ -86,8 +86,8 @@ def test_scan_for_local_imports_finds_a_namespace_package(work: Path) -> None:
 def test_application_package_includes_a_zipped_program_without_extracting_it(work: Path) -> None:
     with zipfile.ZipFile(work / "bundle.zip", "w") as bundle:
         bundle.writestr("m.py", "")
-    said, names = packed(work, "bundle.zip", entry="m:main")
-    assert said["program"]["search_paths"] == ["program/main/bundle.zip"]
+    description, names = packed(work, "bundle.zip", entry="m:main")
+    assert description["program"]["search_paths"] == ["program/main/bundle.zip"]
     assert names == {"main/bundle.zip"}
 
 

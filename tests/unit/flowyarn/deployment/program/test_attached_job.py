@@ -107,16 +107,16 @@ def test_progress_reporting_job_client_delegates_calls_to_the_wrapped_client():
 def test_job_restarts_are_printed_while_results_are_being_collected(monkeypatch, capsys):
     monkeypatch.setattr(progress_line, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress_line, "INTERVAL_S", 0.001)
-    asked = threading.Semaphore(0)
+    polls = threading.Semaphore(0)
 
     class Restarted(Job):
         def progress(self):
-            asked.release()
+            polls.release()
             return JobProgress(JobStatus.RUNNING, 5, (), "", 1, (Restart("ValueError", 0, 7),))
 
         def collect(self, operator_id):
             for _ in range(2):  # The second poll means that the first result was printed.
-                assert asked.acquire(timeout=DEADLINE_S)
+                assert polls.acquire(timeout=DEADLINE_S)
             yield operator_id
 
     assert list(reported(Restarted(), attached=False).collect("a")) == ["a"]

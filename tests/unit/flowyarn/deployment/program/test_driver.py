@@ -64,9 +64,9 @@ def test_driver_reports_an_error_from_execute_even_if_the_program_caught_it(ende
         assert ended(program) == 1
     finally:
         set_context(None)
-    said = capsys.readouterr().err
-    assert "started no job: it caught the error raised by execute()" in said and "lock" in said
-    assert "never called execute()" not in said
+    stderr = capsys.readouterr().err
+    assert "started no job: it caught the error raised by execute()" in stderr and "lock" in stderr
+    assert "never called execute()" not in stderr
 
 
 @pytest.mark.parametrize(("code", "expected"), [(0, 0), (3, 3), ("sorry", 1)])
@@ -78,9 +78,11 @@ def test_driver_returns_exit_code_of_program(ended, capsys, code, expected):
 def test_program_exception_prints_traceback_without_driver_frames(ended, capsys):
     code = compile("1 / 0", "job.py", "exec")
     assert ended(lambda: exec(code)) == 1
-    said = capsys.readouterr().err
-    assert said.startswith("Traceback") and said.endswith("ZeroDivisionError: division by zero\n")
-    assert "deployment/driver" not in said
+    stderr = capsys.readouterr().err
+    assert stderr.startswith("Traceback") and stderr.endswith(
+        "ZeroDivisionError: division by zero\n"
+    )
+    assert "deployment/driver" not in stderr
 
 
 def test_flowyarn_error_is_printed_with_the_user_program_line_that_caused_it(ended, capsys):
@@ -100,18 +102,18 @@ def test_driver_exits_with_zero_when_only_the_execution_plan_was_requested(ended
 
 
 def test_pending_sigint_prevents_program_start(ended):
-    begun = []
+    calls = []
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # as `run_program` does
     signal.raise_signal(signal.SIGINT)
-    assert ended(lambda: begun.append(1)) == 130
-    assert not begun
+    assert ended(lambda: calls.append(1)) == 130
+    assert not calls
 
 
 def test_ctrl_c_calls_the_interrupt_handler_and_exits_with_code_130(ended, monkeypatch):
-    told = []
-    monkeypatch.setattr(ProgramRun, "interrupted", lambda self: told.append(True))
+    calls = []
+    monkeypatch.setattr(ProgramRun, "interrupted", lambda self: calls.append(True))
     assert ended(raising(KeyboardInterrupt())) == 130
-    assert told == [True]
+    assert calls == [True]
 
 
 def test_verbose_mode_prints_the_traceback_of_a_flowyarn_error(ended, capsys):

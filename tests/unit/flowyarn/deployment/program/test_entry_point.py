@@ -31,12 +31,12 @@ def jobs(tmp_path, monkeypatch):
     (package / "broken.py").write_text("import not_there_at_all")
     monkeypatch.syspath_prepend(str(tmp_path))
     yield
-    for name in [one for one in sys.modules if one.partition(".")[0] == "flowjobs"]:
+    for name in [module for module in sys.modules if module.partition(".")[0] == "flowjobs"]:
         del sys.modules[name]
 
 
 @pytest.mark.parametrize(
-    ("name", "found"),
+    ("name", "expected"),
     [
         ("flowjobs.nested:start", "start"),
         ("flowjobs.nested:App", "App.main"),
@@ -48,9 +48,11 @@ def jobs(tmp_path, monkeypatch):
         ("flowjobs.nested:optional", None),
     ],
 )
-def test_entry_point_is_resolved_from_every_supported_name_format(jobs, name, found, monkeypatch):
+def test_entry_point_is_resolved_from_every_supported_name_format(
+    jobs, name, expected, monkeypatch
+):
     monkeypatch.setattr(sys, "argv", [name, "--x"])
-    assert find_entry(name)() == found
+    assert find_entry(name)() == expected
 
 
 @pytest.mark.parametrize(

@@ -25,14 +25,14 @@ def unchanged(monkeypatch):
 def out(monkeypatch):
     import builtins
 
-    found = []
-    monkeypatch.setattr(builtins, "out", found, raising=False)
-    return found
+    outputs = []
+    monkeypatch.setattr(builtins, "out", outputs, raising=False)
+    return outputs
 
 
-def run(kind, target, *search_paths, **said):
+def run(kind, target, *search_paths, **options):
     return ProgramRun(
-        context=ContextEnvironment(**said),
+        context=ContextEnvironment(**options),
         kind=kind,
         target=str(target),
         search_paths=tuple(map(str, search_paths)),
@@ -57,8 +57,8 @@ def test_directory_and_archive_run_as_main_module(tmp_path, out):
         archive.writestr("__main__.py", SHOW)
     start_program(run("directory", directory))
     start_program(run("directory", tmp_path / "app.zip"))
-    assert [one[0] for one in out] == ["__main__"] * 2
-    assert [one[2] for one in out] == [str(directory), str(tmp_path / "app.zip")]
+    assert [entry[0] for entry in out] == ["__main__"] * 2
+    assert [entry[2] for entry in out] == [str(directory), str(tmp_path / "app.zip")]
 
 
 def test_program_can_be_started_as_a_main_module_or_through_an_entry_point_function(
@@ -77,17 +77,22 @@ def test_program_can_be_started_as_a_main_module_or_through_an_entry_point_funct
 
 
 def test_program_settings_are_read_from_an_environment_variable_that_is_then_removed(monkeypatch):
-    said = {"kind": "file", "target": "j.py", "search_paths": ["a"], "arguments": ["b"]}
-    monkeypatch.setenv("FLOWYARN_PROGRAM", json.dumps(said | {"plan_only": "json"}))
+    fields = {"kind": "file", "target": "j.py", "search_paths": ["a"], "arguments": ["b"]}
+    monkeypatch.setenv("FLOWYARN_PROGRAM", json.dumps(fields | {"plan_only": "json"}))
     monkeypatch.setattr(sys, "argv", ["driver.py", "-c", "d"])
-    found = ProgramRun.from_environment(ContextEnvironment())
-    assert (found.kind, found.target, found.search_paths, found.arguments) == (
+    program_run = ProgramRun.from_environment(ContextEnvironment())
+    assert (
+        program_run.kind,
+        program_run.target,
+        program_run.search_paths,
+        program_run.arguments,
+    ) == (
         "file",
         "j.py",
         ("a",),
         ("b", "-c", "d"),
     )
-    assert found.plan_only == "json" and not found.verbose
+    assert program_run.plan_only == "json" and not program_run.verbose
     import os
 
     assert "FLOWYARN_PROGRAM" not in os.environ
@@ -101,9 +106,9 @@ def pipeline():
 
 def test_plan_in_text_format_shows_the_job_graph_and_the_flink_execution_plan(capsys):
     with pytest.raises(PlanCaptured):
-        one = run("file", "x")
-        one.plan_only = "text"
-        one.before(pipeline())
+        program_run = run("file", "x")
+        program_run.plan_only = "text"
+        program_run.before(pipeline())
     lines = capsys.readouterr().out.splitlines()
     assert lines[:3] == [
         "(1) Source: in -> Sink: out  x 1",
@@ -120,23 +125,23 @@ def test_stdout_contains_nothing_but_the_plan_when_a_json_plan_is_requested(
 ):
     monkeypatch.setattr(sys, "__stdout__", sys.stdout)
     (tmp_path / "job.py").write_text("print('of the program')")
-    one = run("file", str(tmp_path / "job.py"))
-    one.plan_only = "json"
-    start_program(one)
+    program_run = run("file", str(tmp_path / "job.py"))
+    program_run.plan_only = "json"
+    start_program(program_run)
     with pytest.raises(PlanCaptured):
-        one.before(pipeline())
-    assert [one["type"] for one in json.loads(capsys.readouterr().out)["nodes"]] == [
+        program_run.before(pipeline())
+    assert [node["type"] for node in json.loads(capsys.readouterr().out)["nodes"]] == [
         "Source: in",
         "Sink: out",
     ]
 
 
 def test_submission_prints_and_records_job_id(capsys):
-    one = run("file", "x")
-    one.before(pipeline())
-    one.submitted("ab" * 16)
+    program_run = run("file", "x")
+    program_run.before(pipeline())
+    program_run.submitted("ab" * 16)
     assert capsys.readouterr().out == f"Job has been submitted with JobID {'ab' * 16}\n"
-    assert one.job_ids == ["ab" * 16]
+    assert program_run.job_ids == ["ab" * 16]
 
 
 class Client:
@@ -159,27 +164,32 @@ class Client:
 
 
 def test_ctrl_c_detaches_from_cluster_job_and_prints_cancel_command(capsys):
-    one, ended = run("file", "x"), Client(embedded=False, over=True)
-    one.clients = [Client(embedded=False), ended]
-    one.interrupted()
-    assert not one.clients[0].cancelled and one.clients[0].closed and not ended.closed
-    said = capsys.readouterr().err
-    assert "is still running" in said and "flow cancel -m http://h:1 J" in said
+    program_run, ended = run("file", "x"), Client(embedded=False, over=True)
+    program_run.clients = [Client(embedded=False), ended]
+    program_run.interrupted()
+    assert (
+        not program_run.clients[0].cancelled and program_run.clients[0].closed and not ended.closed
+    )
+    stderr = capsys.readouterr().err
+    assert "is still running" in stderr and "flow cancel -m http://h:1 J" in stderr
 
 
 def test_ctrl_c_cancels_all_jobs_if_the_shutdown_on_attached_exit_option_is_set(capsys):
-    one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
-    one.clients = [Client(embedded=True), Client(embedded=False)]
-    one.interrupted()
-    assert [client.cancelled for client in one.clients] == [True, True]
+    program_run = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
+    program_run.clients = [Client(embedded=True), Client(embedded=False)]
+    program_run.interrupted()
+    assert [client.cancelled for client in program_run.clients] == [True, True]
     assert capsys.readouterr().err == "Cancelling job J.\nCancelled job J.\n"
 
 
 def test_interruption_not_caused_by_the_user_does_not_cancel_jobs(capsys):
-    one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
-    one.clients = [Client(embedded=True), Client(embedded=False)]
-    one.interrupted(by_user=False)
-    assert [client.cancelled for client in one.clients] == [False, False]
-    one.command, one.arguments = ("-p", "2", "-s", "/old", "job.py", "-s", "5"), ("-s", "5")
-    one.suspended("J", "/new")
+    program_run = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
+    program_run.clients = [Client(embedded=True), Client(embedded=False)]
+    program_run.interrupted(by_user=False)
+    assert [client.cancelled for client in program_run.clients] == [False, False]
+    program_run.command, program_run.arguments = (
+        ("-p", "2", "-s", "/old", "job.py", "-s", "5"),
+        ("-s", "5"),
+    )
+    program_run.suspended("J", "/new")
     assert "flow run -s /new -p 2 job.py -s 5\n" in capsys.readouterr().err

@@ -18,18 +18,18 @@ def _configuration(directory: Path, **files: dict[str, str]) -> HadoopConfigurat
 
 
 def test_configuration_provides_default_fs_resource_manager_and_user(tmp_path: Path) -> None:
-    found = _configuration(
+    hadoop = _configuration(
         tmp_path,
         core_site={"fs.defaultFS": "hdfs://nn:9000/"},
         yarn_site={"yarn.resourcemanager.hostname": "rm"},
     )
-    assert found.default_fs == "hdfs://nn:9000"
-    assert found.resource_manager_urls == ["http://rm:8088"]
-    assert found.user == "me" and not found.kerberos
+    assert hadoop.default_fs == "hdfs://nn:9000"
+    assert hadoop.resource_manager_urls == ["http://rm:8088"]
+    assert hadoop.user == "me" and not hadoop.kerberos
 
 
 def test_configuration_expands_variables(tmp_path: Path) -> None:
-    found = _configuration(
+    hadoop = _configuration(
         tmp_path,
         yarn_site={
             "host": "rm",
@@ -38,12 +38,12 @@ def test_configuration_expands_variables(tmp_path: Path) -> None:
             "loop": "${loop}",
         },
     )
-    assert found.resource_manager_urls == ["http://rm.example:99"]
-    assert "loop" in found.get("loop")
+    assert hadoop.resource_manager_urls == ["http://rm.example:99"]
+    assert "loop" in hadoop.get("loop")
 
 
 def test_ha_configuration_lists_all_resource_manager_urls(tmp_path: Path) -> None:
-    found = _configuration(
+    hadoop = _configuration(
         tmp_path,
         yarn_site={
             "yarn.resourcemanager.ha.enabled": "true",
@@ -52,15 +52,15 @@ def test_ha_configuration_lists_all_resource_manager_urls(tmp_path: Path) -> Non
             "yarn.resourcemanager.webapp.address.b": "two:80",
         },
     )
-    assert found.resource_manager_urls == ["http://one:8088", "http://two:80"]
+    assert hadoop.resource_manager_urls == ["http://one:8088", "http://two:80"]
 
 
 def test_https_only_policy_selects_https_url(tmp_path: Path) -> None:
-    found = _configuration(
+    hadoop = _configuration(
         tmp_path,
         yarn_site={"yarn.http.policy": "HTTPS_ONLY", "yarn.resourcemanager.hostname": "rm"},
     )
-    assert found.resource_manager_urls == ["https://rm:8090"]
+    assert hadoop.resource_manager_urls == ["https://rm:8090"]
 
 
 @pytest.mark.parametrize("values", [{}, {"fs.defaultFS": "file:///"}])
@@ -83,8 +83,8 @@ def test_configuration_is_loaded_from_hadoop_home_if_hadoop_conf_dir_is_unset(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "etc" / "hadoop").mkdir(parents=True)
-    found = HadoopConfiguration.load({"HADOOP_HOME": str(tmp_path)})
-    assert found.directory == tmp_path / "etc" / "hadoop"
+    hadoop = HadoopConfiguration.load({"HADOOP_HOME": str(tmp_path)})
+    assert hadoop.directory == tmp_path / "etc" / "hadoop"
 
 
 def test_prerequisite_check_fails_if_the_yarn_or_java_command_is_missing(tmp_path: Path) -> None:
@@ -104,8 +104,8 @@ def test_yarn_site_file_for_the_application_master_has_a_short_liveness_timeout(
     tmp_path: Path,
 ) -> None:
     """The short expiry makes skein send heartbeats, with container requests, twice a second."""
-    given = {"yarn.resourcemanager.hostname": "rm", "a": "${b}"}
-    hadoop = _configuration(tmp_path, yarn_site=given)
+    properties = {"yarn.resourcemanager.hostname": "rm", "a": "${b}"}
+    hadoop = _configuration(tmp_path, yarn_site=properties)
     site = tmp_path / "other"
     site.mkdir()
     hadoop.write_site_of_master(tmp_path / "yarn-site.jar")
@@ -113,7 +113,7 @@ def test_yarn_site_file_for_the_application_master_has_a_short_liveness_timeout(
         jar.extractall(site)
     written = HadoopConfiguration.load({"HADOOP_CONF_DIR": str(site)}).values
     assert written == {
-        **given,
+        **properties,
         "yarn.am.liveness-monitor.expiry-interval-ms": "1000",
         "yarn.resourcemanager.am.max-attempts": "1",
     }

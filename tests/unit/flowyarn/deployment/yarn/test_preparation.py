@@ -74,13 +74,18 @@ def test_cleanup_removes_job_result_files_older_than_a_week(tmp_path: Path) -> N
     prepared = Preparation(VALUES)
     prepared._sweep()
     prepared.close()
-    assert [one.name for one in results.iterdir()] == ["young"]
+    assert [path.name for path in results.iterdir()] == ["young"]
 
 
 def test_cleanup_removes_the_directories_of_killed_applications(yarn: Any, tmp_path: Path) -> None:
     for number, state in ((1, "KILLED"), (2, "RUNNING"), (4, "KILLED")):
-        one = {"id": f"application_1_000{number}", "state": state, "user": "me", "queue": "root"}
-        yarn.answers[f"/apps/{one['id']}"] = {"app": one}
+        application = {
+            "id": f"application_1_000{number}",
+            "state": state,
+            "user": "me",
+            "queue": "root",
+        }
+        yarn.answers[f"/apps/{application['id']}"] = {"app": application}
     home = tmp_path / "user/me"
     for directory in (".flowyarn", ".skein"):
         for number in (1, 2, 3):
@@ -89,7 +94,7 @@ def test_cleanup_removes_the_directories_of_killed_applications(yarn: Any, tmp_p
     prepared = Preparation(VALUES)
     prepared._sweep()
     prepared.close()
-    left = sorted(str(one.relative_to(home)) for one in home.glob("*/application*"))
+    left = sorted(str(path.relative_to(home)) for path in home.glob("*/application*"))
     assert left == [
         ".flowyarn/application_1_0002",
         ".flowyarn/application_1_0003",  # May be running on another YARN cluster.
@@ -117,4 +122,4 @@ def test_ctrl_c_during_jvm_startup_aborts_before_submission(
     monkeypatch.setattr(Driver, "started", lambda _: signal.raise_signal(signal.SIGINT))
     with YarnClusterDescriptor(VALUES) as descriptor, pytest.raises(KeyboardInterrupt):
         descriptor.deploy(Payload(mode="session"))
-    assert not [one for one in yarn.requests if one[0] == "PUT"]
+    assert not [request for request in yarn.requests if request[0] == "PUT"]

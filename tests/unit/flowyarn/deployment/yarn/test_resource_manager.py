@@ -28,28 +28,32 @@ def test_application_reports_are_parsed(yarn: Any, hadoop: HadoopConfiguration) 
     manager = ResourceManager(hadoop)
     assert manager.application("application_1_0001") is None
     yarn.answers["/apps/application_1_0001"] = {"app": APP}
-    found = manager.application("application_1_0001")
-    assert found is not None and not found.ended
-    assert (found.queue, found.memory_mib, found.diagnostics) == ("default", 1024, "")
+    application = manager.application("application_1_0001")
+    assert application is not None and not application.ended
+    assert (application.queue, application.memory_mib, application.diagnostics) == (
+        "default",
+        1024,
+        "",
+    )
     yarn.answers["/apps"] = {"apps": {"app": [{**APP, "state": "KILLED", "allocatedMB": -1}]}}
-    (one,) = manager.applications(states=["KILLED"], user="me")
-    assert one.ended and one.memory_mib == 0
+    (killed,) = manager.applications(states=["KILLED"], user="me")
+    assert killed.ended and killed.memory_mib == 0
     assert yarn.requests[-1][1].endswith("?states=KILLED&user=me")
     yarn.answers["/apps"] = {"apps": None}
     assert manager.applications() == []
 
 
 def test_diagnostics_omit_process_tree_dump(yarn: Any, hadoop: HadoopConfiguration) -> None:
-    said = (
+    diagnostics = (
         "Current usage: 1.3 GB of 1 GB physical memory used. Killing container.\n"
         "Dump of the process-tree for container_1_0001_01_000001 :\n"
         "\t|- PID PPID FULL_CMD_LINE\n\t|- 12 11 /bin/bash -c java\n\n"
         "Container killed on request."
     )
-    yarn.answers["/apps/application_1_0001"] = {"app": {**APP, "diagnostics": said}}
-    found = ResourceManager(hadoop).application("application_1_0001")
-    assert found is not None
-    first, *rest = found.diagnostics.splitlines()
+    yarn.answers["/apps/application_1_0001"] = {"app": {**APP, "diagnostics": diagnostics}}
+    application = ResourceManager(hadoop).application("application_1_0001")
+    assert application is not None
+    first, *rest = application.diagnostics.splitlines()
     assert first.endswith("Killing container.")
     assert [line for line in rest if line] == ["Container killed on request."]
 

@@ -66,19 +66,23 @@ def test_submission_posts_the_application_request_to_the_yarn_rest_api(
     assert submitter.submit(request_) == ID
     method, path, body = yarn.requests[-1]
     assert (method, path) == ("POST", "/ws/v1/cluster/apps?user.name=me")
-    said = json.loads(body)
-    assert (said["application-id"], said["queue"], said["max-app-attempts"]) == (ID, "q", 2)
-    assert said["resource"] == {"memory": 768, "vCores": 1}
-    assert said["application-tags"] == {"tag": ["b", "flowyarn"]}
-    container = said["am-container-spec"]
-    environ = {one["key"]: one["value"] for one in container["environment"]["entry"]}
+    submission = json.loads(body)
+    assert (submission["application-id"], submission["queue"], submission["max-app-attempts"]) == (
+        ID,
+        "q",
+        2,
+    )
+    assert submission["resource"] == {"memory": 768, "vCores": 1}
+    assert submission["application-tags"] == {"tag": ["b", "flowyarn"]}
+    container = submission["am-container-spec"]
+    environ = {entry["key"]: entry["value"] for entry in container["environment"]["entry"]}
     assert (environ["A"], environ["SKEIN_APPLICATION_ID"]) == ("1", ID)
     assert environ["CLASSPATH"].startswith("{{CLASSPATH}}<CPS>./*<CPS>{{HADOOP_CONF_DIR}}<CPS>")
     directory = tmp_path / "user/me/.skein" / ID
     assert f".ApplicationMaster local://{directory}/unused >" in str(container["commands"])
     acls = {entry["key"]: entry["value"] for entry in container["application-acls"]["entry"]}
     assert acls == {"VIEW_APP": "eve ops", "MODIFY_APP": "bob "}
-    files = {one["key"]: one["value"] for one in container["local-resources"]["entry"]}
+    files = {entry["key"]: entry["value"] for entry in container["local-resources"]["entry"]}
     assert set(files) == {"env", "job.zip", ".skein.crt", ".skein.pem", ".skein.proto"}
     assert (files["env"]["type"], files["env"]["visibility"]) == ("ARCHIVE", "PRIVATE")
     assert files["env"]["resource"] == f"local://{tmp_path}/env.tar.gz"

@@ -12,7 +12,7 @@ def test_attached_session_survives_status_polling_errors_and_prints_each_error_o
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     over = SimpleNamespace(ended=True, final_status="KILLED", diagnostics="by somebody")
-    said: list[Any] = [
+    answers: list[Any] = [
         ClusterUnreachableError("the ResourceManager cannot be reached"),
         ClusterUnreachableError("the ResourceManager cannot be reached"),
         SimpleNamespace(ended=False),
@@ -24,7 +24,7 @@ def test_attached_session_survives_status_polling_errors_and_prints_each_error_o
         application_id = "application_1_0001"
 
         def report(self) -> Any:
-            answer = said.pop(0)
+            answer = answers.pop(0)
             if isinstance(answer, Exception):
                 raise answer
             return answer
@@ -35,13 +35,13 @@ def test_attached_session_survives_status_polling_errors_and_prints_each_error_o
     monkeypatch.setattr(session, "WATCH_S", 0)
     with pytest.raises(ClusterError, match=r"application_1_0001 has ended \(KILLED\)"):
         session.run_attached(Cluster(), lambda: None)  # type: ignore[arg-type]
-    told = capsys.readouterr().err
-    assert told.count("cannot be reached") == 1 and told.count("ticket has expired") == 1
+    stderr = capsys.readouterr().err
+    assert stderr.count("cannot be reached") == 1 and stderr.count("ticket has expired") == 1
 
 
-@pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_termination_signal_stops_an_attached_session_cluster(
-    monkeypatch: pytest.MonkeyPatch, how: signal.Signals
+    monkeypatch: pytest.MonkeyPatch, signal_number: signal.Signals
 ) -> None:
     """Uses a fake cluster;
     tests/e2e/test_yarn_session.py stops a real
@@ -59,10 +59,12 @@ def test_termination_signal_stops_an_attached_session_cluster(
             """Return None, as for an application that no longer exists."""
 
     monkeypatch.setattr(session, "detach_from_terminal", done.append)
-    before = signal.signal(how, signal.SIG_DFL)  # The test runner may be ignoring this signal.
+    before = signal.signal(
+        signal_number, signal.SIG_DFL
+    )  # The test runner may be ignoring this signal.
     try:
-        assert session.run_attached(Cluster(), lambda: signal.raise_signal(how)) == 0  # type: ignore[arg-type]
-        assert signal.getsignal(how) is signal.SIG_DFL
+        assert session.run_attached(Cluster(), lambda: signal.raise_signal(signal_number)) == 0  # type: ignore[arg-type]
+        assert signal.getsignal(signal_number) is signal.SIG_DFL
     finally:
-        signal.signal(how, before)
-    assert done == [how, "stopped"]
+        signal.signal(signal_number, before)
+    assert done == [signal_number, "stopped"]

@@ -14,7 +14,7 @@ def test_shipped_files_include_files_directories_and_archives(tmp_path: Path) ->
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "words.txt").write_text("w")
     (tmp_path / "lib.tar.gz").touch()
-    found = shipped_files(
+    shipped = shipped_files(
         Configuration(
             {
                 "yarn.ship-files": f"{tmp_path}/one.txt;file://{tmp_path}/data;hdfs://h/x/far.txt",
@@ -23,10 +23,10 @@ def test_shipped_files_include_files_directories_and_archives(tmp_path: Path) ->
         ),
         tmp_path,
     )
-    assert set(found.files) == {"one.txt", "data", "far.txt", "lib.tar.gz"}
-    assert found.archives == {"data", "lib.tar.gz"}
-    assert found.files["far.txt"] == "hdfs://h/x/far.txt"
-    with zipfile.ZipFile(found.files["data"]) as archive:
+    assert set(shipped.files) == {"one.txt", "data", "far.txt", "lib.tar.gz"}
+    assert shipped.archives == {"data", "lib.tar.gz"}
+    assert shipped.files["far.txt"] == "hdfs://h/x/far.txt"
+    with zipfile.ZipFile(shipped.files["data"]) as archive:
         assert archive.read("words.txt") == b"w"
 
 

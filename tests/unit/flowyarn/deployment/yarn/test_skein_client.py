@@ -58,20 +58,20 @@ def test_yarn_application_request_is_converted_to_a_skein_specification() -> Non
     import skein
 
     security = skein.Security(cert_bytes=b"c", key_bytes=b"k")
-    found = specification(REQUEST, security, _file(REQUEST)).to_dict(skip_nulls=False)
-    master, service = found["master"], found["services"]["taskmanager"]
-    assert (found["name"], found["queue"], found["max_attempts"]) == ("n", "q", 2)
+    fields = specification(REQUEST, security, _file(REQUEST)).to_dict(skip_nulls=False)
+    master, service = fields["master"], fields["services"]["taskmanager"]
+    assert (fields["name"], fields["queue"], fields["max_attempts"]) == ("n", "q", 2)
     assert master["resources"]["memory"] == "768 MiB" or master["resources"]["memory"] == 768
     assert master["files"]["env"]["type"] == "ARCHIVE"
     assert master["files"]["env"]["visibility"] == "PRIVATE"
     assert master["files"]["job.zip"]["type"] == "FILE"
     assert service["instances"] == 0 and service["max_restarts"] == 0
     assert service["allow_failures"] and service["env"] == {"A": "1"}
-    assert "acls" not in found or not found["acls"]["enable"]
+    assert "acls" not in fields or not fields["acls"]["enable"]
 
 
 @pytest.mark.parametrize(
-    ("said", "words", "detail"),
+    ("message", "words", "detail"),
     [
         (
             "Failed to submit application, exception:\nunknown queue: q\n\tat org.x\n",
@@ -87,8 +87,10 @@ def test_yarn_application_request_is_converted_to_a_skein_specification() -> Non
         ("no\n\tat org.x", "YARN rejected the application", "no"),
     ],
 )
-def test_submission_errors_are_summarized_in_one_line(said: str, words: str, detail: str) -> None:
-    error = submission_error(said, REQUEST)
+def test_submission_errors_are_summarized_in_one_line(
+    message: str, words: str, detail: str
+) -> None:
+    error = submission_error(message, REQUEST)
     assert words in error.message and error.detail == detail
 
 

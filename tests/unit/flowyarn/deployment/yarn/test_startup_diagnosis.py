@@ -135,7 +135,7 @@ def test_status_line_is_redrawn_only_on_terminal() -> None:
 
 
 def test_cluster_specification_reads_sizes_from_configuration() -> None:
-    found = ClusterSpecification.from_configuration(
+    sizes = ClusterSpecification.from_configuration(
         Configuration(
             {
                 "jobmanager.memory.process.size": "768m",
@@ -144,8 +144,8 @@ def test_cluster_specification_reads_sizes_from_configuration() -> None:
             }
         )
     )
-    assert (found.job_manager_mib, found.task_manager_mib) == (768, 1792)
-    assert (found.slots, found.task_manager_vcores, found.minimum_task_managers) == (3, 3, 2)
+    assert (sizes.job_manager_mib, sizes.task_manager_mib) == (768, 1792)
+    assert (sizes.slots, sizes.task_manager_vcores, sizes.minimum_task_managers) == (3, 3, 2)
 
 
 def test_job_manager_or_task_manager_memory_below_the_minimum_is_rejected() -> None:
@@ -168,9 +168,9 @@ def test_cluster_specification_respects_container_limits() -> None:
 
 def test_task_manager_memory_scales_with_slots_unless_configured() -> None:
     ten = {"taskmanager.numberOfTaskSlots": "10"}
-    wanted = ClusterSpecification.from_configuration(Configuration(ten))
-    assert wanted.task_manager_mib == 256 + 10 * 512
-    assert wanted.fitted(3000, 0).task_manager_mib == 3000  # A default size may be reduced.
+    ten_slots = ClusterSpecification.from_configuration(Configuration(ten))
+    assert ten_slots.task_manager_mib == 256 + 10 * 512
+    assert ten_slots.fitted(3000, 0).task_manager_mib == 3000  # A default size may be reduced.
     ten["taskmanager.memory.process.size"] = "4g"
     with pytest.raises(NoResourceError, match="4096 MiB for the TaskManager"):
         ClusterSpecification.from_configuration(Configuration(ten)).fitted(3000, 0)

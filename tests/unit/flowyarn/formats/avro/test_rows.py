@@ -52,7 +52,7 @@ MOMENT = datetime.datetime(2026, 1, 2, 3, 4, 5, 678000)
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "column", "found"),
+    ("kind", "value", "column", "expected"),
     [
         ("int", 5, DataTypes.BIGINT(), 5),
         ("int", 5, DataTypes.DOUBLE(), 5.0),
@@ -89,14 +89,14 @@ MOMENT = datetime.datetime(2026, 1, 2, 3, 4, 5, 678000)
     ],
 )
 def test_decoder_converts_values_to_column_type(
-    kind: Any, value: Any, column: DataType, found: Any
+    kind: Any, value: Any, column: DataType, expected: Any
 ) -> None:
-    made = read(kind, value, column)
-    assert made == found and type(made) is type(found)
+    actual = read(kind, value, column)
+    assert actual == expected and type(actual) is type(expected)
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "column", "what"),
+    ("kind", "value", "column", "message"),
     [
         ("string", "q", DataTypes.INT(), "'x': 'q' is not an integer that fits in 32 bits"),
         ("long", 1 << 40, DataTypes.INT(), "not an integer that fits in 32 bits"),
@@ -105,9 +105,9 @@ def test_decoder_converts_values_to_column_type(
     ],
 )
 def test_decoder_reports_values_incompatible_with_column_type(
-    kind: Any, value: Any, column: DataType, what: str
+    kind: Any, value: Any, column: DataType, message: str
 ) -> None:
-    with pytest.raises(InputError, match=what):
+    with pytest.raises(InputError, match=message):
         read(kind, value, column)
 
 

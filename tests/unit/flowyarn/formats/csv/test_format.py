@@ -399,7 +399,9 @@ VALUES = (
 def _outcome(read):
     """Return the rows as lists of (type, value) pairs, or None if they cannot be parsed."""
     try:
-        return [[(type(one), one if one == one else "NaN") for one in row] for row in read()]
+        return [
+            [(type(value), value if value == value else "NaN") for value in row] for row in read()
+        ]
     except InputError:
         return None
 

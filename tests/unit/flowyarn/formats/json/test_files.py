@@ -31,8 +31,8 @@ def source(path, ignore_parse_errors=False):
 @pytest.mark.parametrize("restore", [None, 2])
 def test_reader_reads_one_object_per_line(tmp_path, read_all, columns, restore):
     (tmp_path / "a.json").write_text(f"\n{LINES}  \r\n")
-    found = read_all(source(tmp_path), columns=columns, max_rows=700, restore_after=restore)
-    assert found == EXPECTED
+    rows = read_all(source(tmp_path), columns=columns, max_rows=700, restore_after=restore)
+    assert rows == EXPECTED
 
 
 def test_large_file_is_divided_into_splits(tmp_path, drive, monkeypatch):

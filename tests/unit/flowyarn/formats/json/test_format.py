@@ -74,7 +74,9 @@ FIELDS = {
 def outcome(read):
     """Return the rows as lists of (type, value) pairs, or None if reading fails."""
     try:
-        return [[(type(one), one if one == one else "NaN") for one in row] for row in read()]
+        return [
+            [(type(value), value if value == value else "NaN") for value in row] for row in read()
+        ]
     except InputError:
         return None
 
@@ -204,8 +206,8 @@ def test_serialization_preserves_decimal_precision():
         "-12345678901234567890.123456789",
         "0.000000000000000000012345678901234567",
     ):
-        made = schema.serialize(Row(Decimal(text), '"0.1"'))
-        assert json.loads(made, parse_float=Decimal) == {"n": Decimal(text), "text": '"0.1"'}
+        encoded = schema.serialize(Row(Decimal(text), '"0.1"'))
+        assert json.loads(encoded, parse_float=Decimal) == {"n": Decimal(text), "text": '"0.1"'}
 
 
 def test_deserialization_preserves_decimal_scale():

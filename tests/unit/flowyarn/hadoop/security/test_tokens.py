@@ -46,7 +46,7 @@ def test_invalid_token_file_is_rejected(data: bytes) -> None:
 def test_hdfs_token_is_available_by_host_name_and_ip_address() -> None:
     credentials = Credentials((token("10.0.0.7:8020"), token("10.0.0.7:8020", "OTHER")))
     named = credentials.named({"nn:8020": "10.0.0.7:8020", "other:8020": "10.0.0.8:8020"})
-    assert [(one.kind, one.service) for one in named.tokens] == [
+    assert [(token.kind, token.service) for token in named.tokens] == [
         (HDFS_KIND, "10.0.0.7:8020"),
         ("OTHER", "10.0.0.7:8020"),
         (HDFS_KIND, "nn:8020"),
@@ -65,5 +65,5 @@ def test_address_resolution_omits_hosts_that_cannot_be_resolved() -> None:
 
 
 def test_token_round_trips_through_url_string() -> None:
-    one = token("10.0.0.7:8020", "WEBHDFS delegation", size=200)
-    assert Token.from_url_string(one.url_string) == one
+    original = token("10.0.0.7:8020", "WEBHDFS delegation", size=200)
+    assert Token.from_url_string(original.url_string) == original

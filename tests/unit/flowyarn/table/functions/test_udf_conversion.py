@@ -46,9 +46,9 @@ TOKYO = datetime.timezone(datetime.timedelta(hours=9))
     ],
 )
 def test_udf_result_is_converted_to_declared_type(kind, value, result):
-    found = result_converter(parse_type(kind), "f")(value)
-    assert found == result
-    assert type(found) is type(result)
+    converted = result_converter(parse_type(kind), "f")(value)
+    assert converted == result
+    assert type(converted) is type(result)
     assert result_converter(parse_type(kind), "f")(None) is None
 
 

@@ -27,10 +27,10 @@ MINUTES = "TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE))"
 def tables() -> StreamTableEnvironment:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(3)
-    made = StreamTableEnvironment.create(env)
+    tables = StreamTableEnvironment.create(env)
     columns = "id INT, k INT, v INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
-    made.execute_sql(f"CREATE TABLE t ({columns}) WITH ('connector' = 'datagen')")
-    return made
+    tables.execute_sql(f"CREATE TABLE t ({columns}) WITH ('connector' = 'datagen')")
+    return tables
 
 
 @pytest.mark.parametrize(
@@ -105,13 +105,17 @@ def test_upsert_materializer_is_added_only_if_sink_key_is_not_a_unique_key_of_th
 
 
 def test_every_relation_class_defines_traits() -> None:
-    found = [
-        one for module in (relations, joins, ordering, row_windows) for one in vars(module).values()
+    members = [
+        member
+        for module in (relations, joins, ordering, row_windows)
+        for member in vars(module).values()
     ]
-    kinds = {one for one in found if isinstance(one, type) and issubclass(one, Relation)}
-    stated = [one for one in kinds if not one.__subclasses__()]
+    kinds = {
+        member for member in members if isinstance(member, type) and issubclass(member, Relation)
+    }
+    stated = [kind for kind in kinds if not kind.__subclasses__()]
     assert len(stated) > 15
-    assert [one.__name__ for one in stated if "traits" not in vars(one)] == []
+    assert [kind.__name__ for kind in stated if "traits" not in vars(kind)] == []
 
 
 @pytest.mark.parametrize(
@@ -132,7 +136,7 @@ def test_parallel_operators_receive_rows_only_through_forward_or_hash_partitioni
     plan = tables.sql_query(query).explain(ExplainDetail.JSON_EXECUTION_PLAN)
     nodes = json.loads(plan.partition("== Physical Execution Plan ==")[2])["nodes"]
     for node in nodes:
-        strategies = {one["ship_strategy"] for one in node.get("predecessors", ())}
+        strategies = {predecessor["ship_strategy"] for predecessor in node.get("predecessors", ())}
         assert node["parallelism"] == 1 or strategies <= {"FORWARD", "HASH"}, node["type"]
     assert len(nodes) > 3
 
@@ -150,7 +154,7 @@ def test_sinks_with_different_keys_share_upstream_operators() -> None:
     for name in keys:
         inserts.add_insert_sql(f"INSERT INTO {name} SELECT * FROM counts")
     inserts.attach_as_datastream()
-    kinds = [one["type"] for one in json.loads(env.get_execution_plan())["nodes"]]
+    kinds = [node["type"] for node in json.loads(env.get_execution_plan())["nodes"]]
     assert kinds.count("GroupAggregate") == 1 and kinds.count("Upserts") == 1
 
 

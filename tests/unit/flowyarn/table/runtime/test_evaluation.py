@@ -33,7 +33,7 @@ TYPES = {
     "b": DataTypes.BOOLEAN(),
     "t": DataTypes.TIMESTAMP(3),
 }
-RELATION = LogicalValues(tuple([RowField(*one) for one in TYPES.items()]), ())
+RELATION = LogicalValues(tuple([RowField(*item) for item in TYPES.items()]), ())
 
 #: Expressions that have a vectorized implementation.
 ON_COLUMNS = [
@@ -98,17 +98,17 @@ def test_vectorized_evaluation_matches_row_evaluation(rows: list[tuple]) -> None
 
 def check(text: str, calculation: Calculation, rows: list[tuple], batch: pa.RecordBatch) -> None:
     try:
-        made, kept = calculation.of_columns(batch)
+        columns, mask = calculation.of_columns(batch)
     except SqlError as error:
         with pytest.raises(SqlError, match=error.message):
             calculation.project(rows)
         return
     if calculation.passes is not None:
-        expected_kept = [bool(one) for one in calculation.passes(rows)]
-        assert kept.to_pylist() == expected_kept, text
+        expected_kept = [bool(passes) for passes in calculation.passes(rows)]
+        assert mask.to_pylist() == expected_kept, text
         rows = [row for row, keep in zip(rows, expected_kept, strict=True) if keep]
     expected = outcome(lambda: calculation.project(rows))
-    assert repr(rows_from_columns(made, calculation.output_type)) == expected, text
+    assert repr(rows_from_columns(columns, calculation.output_type)) == expected, text
 
 
 @given(
@@ -129,13 +129,13 @@ def test_vectorized_window_assignment_matches_row_assignment(
 ) -> None:
     epoch = datetime.datetime(1970, 1, 1)
     rows = [
-        (n, None if one is None else epoch + datetime.timedelta(microseconds=one), 0)
-        for n, one in enumerate(times)
+        (n, None if time is None else epoch + datetime.timedelta(microseconds=time), 0)
+        for n, time in enumerate(times)
     ]
     number, time = DataTypes.INT(), DataTypes.TIMESTAMP(3)
     given_type = record_type([number, time, number])
     made_type = record_type(
-        [number, time, *[one.data_type for one in window_fields(False)], number]
+        [number, time, *[field.data_type for field in window_fields(False)], number]
     )
     assignment = WindowAssignment(windows, 1, None, 2, made_type)
     columns, _ = assignment.of_columns(columns_from_rows(rows, given_type))

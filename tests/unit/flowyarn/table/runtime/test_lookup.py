@@ -58,8 +58,8 @@ def test_lookup_cache_settings_determine_when_a_key_is_queried_again(
     assert table.keys == expected
 
 
-@pytest.mark.parametrize(("found_at", "asked"), [(1, 1), (3, 3), (9, 4)])
-def test_lookup_is_retried_when_it_finds_no_row(found_at: int, asked: int) -> None:
+@pytest.mark.parametrize(("found_at", "attempts"), [(1, 1), (3, 3), (9, 4)])
+def test_lookup_is_retried_when_it_finds_no_row(found_at: int, attempts: int) -> None:
     class Later(Asked):
         def rows(self, keys: Sequence[Record]) -> dict[Record, list[Record]]:
             super().rows(keys)
@@ -68,8 +68,8 @@ def test_lookup_is_retried_when_it_finds_no_row(found_at: int, asked: int) -> No
     table = Later(LookupCache(10))
     function = LookupFunction(table, (), False, JoinCondition((1, 1), None), "UTC", (3, 0))
     function.open(None)  # type: ignore[arg-type]
-    assert asyncio.run(function._rows((1,))) == ([(1,)] if found_at <= asked else [])
-    assert len(table.keys) == asked
+    assert asyncio.run(function._rows((1,))) == ([(1,)] if found_at <= attempts else [])
+    assert len(table.keys) == attempts
 
 
 def cache_of(**options: str) -> LookupCache:

@@ -61,15 +61,15 @@ def operator(query: str, name: str) -> Callable[..., OperatorHarness]:
     step = stream._transformation
     while not step.name.startswith(name):
         step = step.inputs[0]
-    found = DataStream(TABLES._env, step)
+    data_stream = DataStream(TABLES._env, step)
 
     def make(room: Any = None, **options: Any) -> OperatorHarness:
-        return OperatorHarness.of(found, room=room, **options)
+        return OperatorHarness.of(data_stream, room=room, **options)
 
-    specs = [getattr(one, "spec", None) for one in walk(step.inputs[:1])]
+    specs = [getattr(transformation, "spec", None) for transformation in walk(step.inputs[:1])]
     make.step = step  # type: ignore[attr-defined]
     make.calculations = [  # type: ignore[attr-defined]
-        one.calculation for one in specs if isinstance(one, CalcSpec)
+        spec.calculation for spec in specs if isinstance(spec, CalcSpec)
     ]
     return make
 
@@ -77,21 +77,21 @@ def operator(query: str, name: str) -> Callable[..., OperatorHarness]:
 def as_given(script: Script, make: Callable[..., OperatorHarness]) -> Script:
     """Apply the projections upstream of the operator to the script's records."""
     rows: list[Any] = left(script)
-    for one in make.calculations:  # type: ignore[attr-defined]
-        rows = one.project(rows)
+    for calculation in make.calculations:  # type: ignore[attr-defined]
+        rows = calculation.project(rows)
     remaining = iter(rows)
-    made = Script()
+    events = Script()
     for kind, value, timestamp, side in script.steps:
-        made.steps.append((kind, next(remaining) if kind == "record" else value, timestamp, side))
-    return made
+        events.steps.append((kind, next(remaining) if kind == "record" else value, timestamp, side))
+    return events
 
 
 def table_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     """Return the rows that remain after applying all changes."""
     rows: Counter[tuple[Any, ...]] = Counter()
-    for one in emitted:
-        if one.kind == "record":
-            rows[one.value[:-1]] += KINDS[one.value[-1]]
+    for element in emitted:
+        if element.kind == "record":
+            rows[element.value[:-1]] += KINDS[element.value[-1]]
     return +rows
 
 
@@ -156,16 +156,16 @@ def test_group_aggregate_matches_reference_result(
         patch.object(check, "RESCALED_SHARE", rescaled),
     ):
         emitted = check_operator(on_backend, without_time(changes(records)), seed, compare=table_of)
-    rows = table_of([Emitted("record", one) for one in left(changes(records))])
+    rows = table_of([Emitted("record", row) for row in left(changes(records))])
     expected = Counter()
     for key in {row[0] for row in rows}:
         values = [row[1] for row in rows.elements() if row[0] == key]
-        known = [one for one in values if one is not None]
-        some = bool(known)
-        average = int(sum(known) / len(known)) if some else None
+        present = [value for value in values if value is not None]
+        has_values = bool(present)
+        average = int(sum(present) / len(present)) if has_values else None
         expected[
-            key, len(values), len(known), sum(known) if some else None, min(known, default=None),
-            max(known, default=None), average, len(set(known)),
+            key, len(values), len(present), sum(present) if has_values else None,
+            min(present, default=None), max(present, default=None), average, len(set(present)),
         ] = 1  # fmt: skip
     assert table_of(emitted) == expected
 
@@ -188,7 +188,7 @@ def test_group_aggregate_result_is_the_same_for_rows_and_columns(
             part = columns_from_rows(left(rows)[first : first + each], type_info)
             combined.process_batch(RecordBatch.from_columns(part, type_info))
         assert table_of(combined.emitted) == table_of(one_by_one.emitted)
-        keys = [one.value[0] for one in combined.emitted if one.kind == "record"]
+        keys = [element.value[0] for element in combined.emitted if element.kind == "record"]
         assert len(keys) <= 2 * len(one_by_one.emitted)
 
 
@@ -208,7 +208,11 @@ def test_idle_groups_expire_after_state_ttl(backend: str) -> None:
         harness.process_elements(("b", 3, 0))
         harness.advance_time(6_000)
         harness.process_elements(("a", 1, 3), ("a", 7, 0), ("b", 4, 0))
-        rows = [one.value for one in harness.emitted if one.kind == "record" and one.value[-1] != 1]
+        rows = [
+            element.value
+            for element in harness.emitted
+            if element.kind == "record" and element.value[-1] != 1
+        ]
     assert rows == [("a", 1, 0), ("b", 2, 0), ("b", 5, 2), ("a", 7, 0), ("b", 9, 2)]
 
 
@@ -245,17 +249,21 @@ def test_rank_and_distinct_on_updating_input_are_independent_of_batching(
 
 def with_nan(script: Script) -> Script:
     """Convert the values to floats, replacing the largest with a new NaN object each time."""
-    made = Script()
+    events = Script()
     for kind, (key, value, *others), timestamp, side in script.steps:
         number = float("nan") if value == 4 else value if value is None else float(value)
-        made.steps.append((kind, (key, number, *others), timestamp, side))
-    return made
+        events.steps.append((kind, (key, number, *others), timestamp, side))
+    return events
 
 
 def stringified_table(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     """Return the final table with values as strings, so that NaN compares equal to itself."""
-    rows = [(*map(str, one.value[:-1]), one.value[-1]) for one in emitted if one.kind == "record"]
-    return table_of([Emitted("record", one) for one in rows])
+    rows = [
+        (*map(str, element.value[:-1]), element.value[-1])
+        for element in emitted
+        if element.kind == "record"
+    ]
+    return table_of([Emitted("record", row) for row in rows])
 
 
 @pytest.mark.slow(after=1)
@@ -265,7 +273,7 @@ def stringified_table(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
 def test_nan_sorts_as_greatest_value(
     backend: str, records: list[tuple[Any, ...]], seed: int
 ) -> None:
-    rows = list(table_of([Emitted("record", one) for one in left(changes(records))]).elements())
+    rows = list(table_of([Emitted("record", row) for row in left(changes(records))]).elements())
     script = with_nan(changes(records))
     groups = {key: [value for k, value, _ in rows if k == key] for key in {k for k, _, _ in rows}}
 
@@ -273,18 +281,21 @@ def test_nan_sorts_as_greatest_value(
         make = partial(operator(query, name), configuration={"state.backend.type": backend})
         steps = script if name == "Rank" else without_time(script)
         emitted = check_operator(make, steps, seed, watermarks=False, compare=stringified_table)
-        shown = {4: "nan", None: "None", **{n: f"{n}.0" for n in range(4)}}
+        texts = {4: "nan", None: "None", **{n: f"{n}.0" for n in range(4)}}
         assert stringified_table(emitted) == Counter(
-            [(key, *[shown[one] for one in values], *counts) for key, values, *counts in expected]
+            [
+                (key, *[texts[value] for value in values], *counts)
+                for key, values, *counts in expected
+            ]
         )
 
     check(
         "SELECT k, MIN(v), MAX(v), COUNT(DISTINCT v) FROM ratios GROUP BY k",
         "GroupAggregate",
         [
-            (key, (min(known, default=None), max(known, default=None)), str(len(known)))
+            (key, (min(non_null, default=None), max(non_null, default=None)), str(len(non_null)))
             for key, values in groups.items()
-            for known in [{one for one in values if one is not None}]
+            for non_null in [{value for value in values if value is not None}]
         ],
     )
     check(
@@ -294,7 +305,7 @@ def test_nan_sorts_as_greatest_value(
         [
             (key, (value,), str(EPOCH))
             for key, values in groups.items()
-            for value in sorted(values, key=lambda one: -1 if one is None else one)[-2:]
+            for value in sorted(values, key=lambda value: -1 if value is None else value)[-2:]
         ],
     )
 
@@ -311,7 +322,7 @@ def test_regular_join_of_updating_tables_matches_reference_result(
     emitted = check_operator(make, script, seed, watermarks=False, compare=table_of)
     sides = [table_of([Emitted("record", v) for t, v, _, n in changes(records, 2).steps if n == i])
              for i in (0, 1)]  # fmt: skip
-    lefts, rights = [list(one.elements()) for one in sides]
+    lefts, rights = [list(side.elements()) for side in sides]
     expected = Counter(
         [(*a, *b) for a in lefts for b in rights if a[0] == b[0] and None not in (a[1], b[1])
          and a[1] <= b[1]]
@@ -332,10 +343,10 @@ def matches(row: tuple[Any, ...], others: list[tuple[Any, ...]], after: bool = F
 
 def with_keys(script: Script) -> Script:
     """Insert the join key after the columns of each row, as the join operator expects."""
-    made = Script()
+    events = Script()
     for kind, value, timestamp, side in script.steps:
-        made.steps.append((kind, (*value[:-1], value[0], value[-1]), timestamp, side))
-    return made
+        events.steps.append((kind, (*value[:-1], value[0], value[-1]), timestamp, side))
+    return events
 
 
 WINDOWS = {
@@ -358,7 +369,7 @@ def test_window_aggregate_matches_reference_result(
         "GROUP BY k, window_start, window_end",
         "WindowAggregate",
     )
-    in_time = sorted(records, key=lambda one: one[2])
+    in_time = sorted(records, key=lambda record: record[2])
     script = as_given(new_rows(in_time), make)
     emitted = check_operator(make, script, seed, compare=rows_of)
     expected = Counter()
@@ -367,16 +378,16 @@ def test_window_aggregate_matches_reference_result(
             continue
         for key in "ab":
             inside = [
-                one
-                for one in records
-                if one[0] == key and 0 <= one[2] - start_s * 1000 < size_s * 1000
+                record
+                for record in records
+                if record[0] == key and 0 <= record[2] - start_s * 1000 < size_s * 1000
             ]
             if inside:
                 expected[key, start_s, len(inside)] = 1
-    found = Counter(
+    actual = Counter(
         [(row[0], round((row[1] - EPOCH).total_seconds()), row[4]) for row in rows_of(emitted)]
     )
-    assert found == expected
+    assert actual == expected
 
 
 def test_window_operator_reports_that_it_awaits_a_watermark_while_a_window_is_open() -> None:
@@ -414,7 +425,7 @@ def test_window_join_matches_reference_result(
     query = f"SELECT * FROM ({left}) x {kind} JOIN ({right}) y ON x.k = y.k AND {SAME_WINDOW}"
     if "IN" in kind:
         query = f"{left} AS x WHERE k {kind} (SELECT k FROM ({right}) y WHERE {SAME_WINDOW})"
-    in_time = sorted(records, key=lambda one: one[2])
+    in_time = sorted(records, key=lambda record: record[2])
     make = operator(query, "WindowJoin")
     on_backend = partial(make, configuration={"state.backend.type": backend})
     script = as_given(new_rows(in_time, 2), make)
@@ -422,25 +433,34 @@ def test_window_join_matches_reference_result(
 
     sides = [[(k, v, at // 5_000) for k, v, at in in_time[side::2]] for side in (0, 1)]
     pairs = [(a, b) for a in sides[0] for b in sides[1] if (a[0], a[2]) == (b[0], b[2])]
-    alone = [[one for one in sides[n] if all(one is not pair[n] for pair in pairs)] for n in (0, 1)]
+    unmatched = [
+        [record for record in sides[n] if all(record is not pair[n] for pair in pairs)]
+        for n in (0, 1)
+    ]
     expected = Counter([(a[:2], b[:2]) for a, b in pairs] if "IN" not in kind else [])
     if kind == "IN":
-        expected = Counter([(one[:2], ()) for one in sides[0] if one not in alone[0]])
+        expected = Counter([(record[:2], ()) for record in sides[0] if record not in unmatched[0]])
     elif kind == "NOT IN":
-        expected = Counter([(one[:2], ()) for one in alone[0]])
+        expected = Counter([(record[:2], ()) for record in unmatched[0]])
     if kind in ("LEFT", "FULL"):
-        expected += Counter([(one[:2], (None, None)) for one in alone[0]])
+        expected += Counter([(record[:2], (None, None)) for record in unmatched[0]])
     if kind in ("RIGHT", "FULL"):
-        expected += Counter([((None, None), one[:2]) for one in alone[1]])
+        expected += Counter([((None, None), record[:2]) for record in unmatched[1]])
     assert (
-        Counter([(one.value[:2], one.value[6:8]) for one in emitted if one.kind == "record"])
+        Counter(
+            [
+                (element.value[:2], element.value[6:8])
+                for element in emitted
+                if element.kind == "record"
+            ]
+        )
         == expected
     )
 
 
 def rows_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     """Return the emitted rows with their counts."""
-    return Counter([one.value for one in emitted if one.kind == "record"])
+    return Counter([element.value for element in emitted if element.kind == "record"])
 
 
 @pytest.mark.slow(after=1)
@@ -475,7 +495,7 @@ def rows_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
 def test_event_time_operators_are_independent_of_batching(
     query: str, name: str, records: list[tuple[Any, ...]], seed: int
 ) -> None:
-    in_time = sorted(records, key=lambda one: one[2])
+    in_time = sorted(records, key=lambda record: record[2])
     make = operator(query, name)
     check_operator(make, as_given(new_rows(in_time), make), seed, compare=rows_of)
 
@@ -489,7 +509,7 @@ def test_interval_join_emits_pairs_within_bounds(records: list[tuple[Any, ...]],
         "AND a.ts + INTERVAL '2' SECOND",
         "Interval",
     )
-    in_time = sorted(records, key=lambda one: one[2])
+    in_time = sorted(records, key=lambda record: record[2])
     script = new_rows(in_time, inputs=2)
     script.steps = [
         (kind, (*value, value[0]) if kind == "record" else value, at, side)

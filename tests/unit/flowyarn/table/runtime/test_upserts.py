@@ -46,11 +46,11 @@ def test_changes_of_a_key_count_as_ordered_only_if_one_subtask_emits_them_all(
     query: str, key: list[int], expected: bool
 ) -> None:
     tables = StreamTableEnvironment.create()
-    made = "WITH ('connector' = 'datagen')"
+    options = "WITH ('connector' = 'datagen')"
     tables.execute_sql(
-        f"CREATE TABLE orders (id INT, customer INT, price INT, p AS PROCTIME()) {made}"
+        f"CREATE TABLE orders (id INT, customer INT, price INT, p AS PROCTIME()) {options}"
     )
-    tables.execute_sql(f"CREATE TABLE customers (id INT, name STRING) {made}")
+    tables.execute_sql(f"CREATE TABLE customers (id INT, name STRING) {options}")
     assert holds_for(tables.sql_query(query)._relation.traits.order, key) is expected
 
 

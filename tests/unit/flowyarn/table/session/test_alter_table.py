@@ -10,11 +10,11 @@ from flowyarn.table import TableEnvironment
 
 @pytest.fixture
 def tables() -> TableEnvironment:
-    made = TableEnvironment.create()
-    made.execute_sql("""CREATE TABLE t (id INT, name STRING, ts TIMESTAMP(3),
+    tables = TableEnvironment.create()
+    tables.execute_sql("""CREATE TABLE t (id INT, name STRING, ts TIMESTAMP(3),
         PRIMARY KEY (id) NOT ENFORCED, WATERMARK FOR ts AS ts) WITH ('connector' = 'datagen')""")
-    made.execute_sql("CREATE VIEW v AS SELECT id FROM t")
-    return made
+    tables.execute_sql("CREATE VIEW v AS SELECT id FROM t")
+    return tables
 
 
 def described(tables: TableEnvironment, name: str = "t") -> list[str]:
@@ -44,9 +44,9 @@ def test_alter_table_changes_schema(
     tables: TableEnvironment, change: str, expected: list[str]
 ) -> None:
     tables.execute_sql(f"ALTER TABLE t {change}")
-    found = described(tables)
-    assert len(found) == len(expected)
-    for line, begin in zip(found, expected, strict=True):
+    description = described(tables)
+    assert len(description) == len(expected)
+    for line, begin in zip(description, expected, strict=True):
         assert line.startswith(begin)
 
 

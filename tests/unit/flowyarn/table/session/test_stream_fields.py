@@ -16,13 +16,13 @@ FIELDS = [
 VALUE = [RowField("f0", DataTypes.INT())]
 
 
-def columns(fields, *given):
-    made = stream_columns(fields, given, is_composite=fields is FIELDS)
-    return [f"{one.name} {written(one.expression).replace('`', '')}" for one in made]
+def columns(fields, *expressions):
+    mapped = stream_columns(fields, expressions, is_composite=fields is FIELDS)
+    return [f"{column.name} {written(column.expression).replace('`', '')}" for column in mapped]
 
 
 @pytest.mark.parametrize(
-    ("given", "found"),
+    ("expressions", "expected"),
     [
         ([col("b"), col("a")], ["b b", "a a"]),
         ([col("b").alias("a"), col("a").alias("b"), col("a")], None),
@@ -38,23 +38,23 @@ def columns(fields, *given):
         ([col("x"), col("y"), col("ts").rowtime], ["x a", "y b", "ts $timestamp"]),
     ],
 )
-def test_fields_are_mapped_by_name_or_by_position(given, found):
-    if found is None:
+def test_fields_are_mapped_by_name_or_by_position(expressions, expected):
+    if expected is None:
         with pytest.raises(ProgramError):
-            columns(FIELDS, *given)
+            columns(FIELDS, *expressions)
     else:
-        assert columns(FIELDS, *given) == found
+        assert columns(FIELDS, *expressions) == expected
 
 
 def test_single_column_of_a_stream_of_atomic_values_can_be_given_any_name():
-    given = col("t").rowtime, col("n"), col("p").proctime
-    assert columns(VALUE, *given) == ["t $timestamp", "n f0", "p PROCTIME()"]
+    expressions = col("t").rowtime, col("n"), col("p").proctime
+    assert columns(VALUE, *expressions) == ["t $timestamp", "n f0", "p PROCTIME()"]
     with pytest.raises(ProgramError, match="no field for 'm'"):
         columns(VALUE, col("n"), col("m"))
 
 
 @pytest.mark.parametrize(
-    ("given", "message"),
+    ("expressions", "message"),
     [
         ([col("a"), col("x")], "no field 'x'"),
         ([col("aa").alias("x")], "no field 'aa'.*did you mean a"),
@@ -69,6 +69,6 @@ def test_single_column_of_a_stream_of_atomic_values_can_be_given_any_name():
         ([col("*")], "a field of the stream or a time attribute"),
     ],
 )
-def test_invalid_field_mapping_raises_descriptive_error(given, message):
+def test_invalid_field_mapping_raises_descriptive_error(expressions, message):
     with pytest.raises(ProgramError, match=f"(?s){message}"):
-        columns(FIELDS, *given)
+        columns(FIELDS, *expressions)

@@ -255,16 +255,16 @@ def test_exact_numbers_match_row_implementation(database, data_type, values):
 
 @cases(EXACT_NUMBERS[4:])
 def test_nested_decimal_arithmetic_matches_row_implementation(database, data_type, values):
-    a, b, one = Reference(data_type, 0), Reference(data_type, 1), constant(1)
-    discounted = call("*", a, call("-", one, b))
+    a, b, unit = Reference(data_type, 0), Reference(data_type, 1), constant(1)
+    discounted = call("*", a, call("-", unit, b))
     expressions = [
         discounted,
-        call("*", discounted, call("+", one, b)),
+        call("*", discounted, call("+", unit, b)),
         call("+", discounted, discounted),
         call("*", call("*", constant(0), a), constant(None)),
         call("*", constant(Decimal("0.05"), T.DECIMAL(3, 2)), a),
         call("*", call("*", a, constant(999)), constant(-999)),
-        call("<", call("+", a, b), call("-", a, one)),
+        call("<", call("+", a, b), call("-", a, unit)),
         call("IS NULL", call("*", a, b)),
     ]
     database.check_values(expressions, [data_type] * 2, list(itertools.product(values, repeat=2)))

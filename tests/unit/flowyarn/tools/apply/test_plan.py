@@ -19,55 +19,63 @@ def wanted(version: Version = ONE, **fields: object) -> DesiredJob:
     return DesiredJob(JobSpec(name="job", program="job.py", **fields), version)  # type: ignore[arg-type]
 
 
-def found(
-    status: JobStatus, version: Version = ONE, kept: str | None = None, start_ms: int = 1
+def observed_job(
+    status: JobStatus, version: Version = ONE, state_path: str | None = None, start_ms: int = 1
 ) -> ObservedJob:
-    return ObservedJob("job", f"id {start_ms}", version, status, start_ms, kept)
+    return ObservedJob("job", f"id {start_ms}", version, status, start_ms, state_path)
 
 
 @pytest.mark.parametrize(
-    ("there", "action", "why", "begins_from"),
+    ("there", "action", "reason", "begins_from"),
     [
         ([], Action.START, "new", None),
-        ([found(JobStatus.RUNNING)], Action.KEEP, "unchanged", None),
-        ([found(JobStatus.RESTARTING)], Action.KEEP, "unchanged", None),
-        ([found(JobStatus.RUNNING, TWO)], Action.UPGRADE, "program has changed", None),
+        ([observed_job(JobStatus.RUNNING)], Action.KEEP, "unchanged", None),
+        ([observed_job(JobStatus.RESTARTING)], Action.KEEP, "unchanged", None),
+        ([observed_job(JobStatus.RUNNING, TWO)], Action.UPGRADE, "program has changed", None),
         (
-            [found(JobStatus.RUNNING, THREE)],
+            [observed_job(JobStatus.RUNNING, THREE)],
             Action.UPGRADE,
             "program and options have changed",
             None,
         ),
-        ([found(JobStatus.FINISHED)], Action.KEEP, "finished", None),
+        ([observed_job(JobStatus.FINISHED)], Action.KEEP, "finished", None),
         (
-            [found(JobStatus.FINISHED, TWO)],
+            [observed_job(JobStatus.FINISHED, TWO)],
             Action.START,
             "finished, and changed since then",
             None,
         ),
         (
-            [found(JobStatus.FINISHED, kept="savepoint")],
+            [observed_job(JobStatus.FINISHED, state_path="savepoint")],
             Action.START,
             "was stopped; resuming",
             "savepoint",
         ),
         (
-            [found(JobStatus.FAILED, kept="chk-7")],
+            [observed_job(JobStatus.FAILED, state_path="chk-7")],
             Action.START,
             "was failed; resuming",
             "chk-7",
         ),
-        ([found(JobStatus.CANCELED)], Action.START, "was canceled; starting without state", None),
         (
-            [found(JobStatus.FINISHED, kept="old"), found(JobStatus.RUNNING, start_ms=2)],
+            [observed_job(JobStatus.CANCELED)],
+            Action.START,
+            "was canceled; starting without state",
+            None,
+        ),
+        (
+            [
+                observed_job(JobStatus.FINISHED, state_path="old"),
+                observed_job(JobStatus.RUNNING, start_ms=2),
+            ],
             Action.KEEP,
             "unchanged",
             None,
         ),
         (
             [
-                found(JobStatus.FINISHED, kept="old"),
-                found(JobStatus.FINISHED, kept="new", start_ms=2),
+                observed_job(JobStatus.FINISHED, state_path="old"),
+                observed_job(JobStatus.FINISHED, state_path="new", start_ms=2),
             ],
             Action.START,
             "was stopped; resuming",
@@ -76,10 +84,10 @@ def found(
     ],
 )
 def test_flow_apply_chooses_its_action_from_the_status_and_version_of_the_deployed_job(
-    there: list[ObservedJob], action: Action, why: str, begins_from: str | None
+    there: list[ObservedJob], action: Action, reason: str, begins_from: str | None
 ) -> None:
     (change,) = decide([wanted()], there)
-    assert (change.action, change.reason, change.restore_path) == (action, why, begins_from)
+    assert (change.action, change.reason, change.restore_path) == (action, reason, begins_from)
 
 
 def test_new_job_starts_from_initial_savepoint() -> None:
@@ -88,25 +96,32 @@ def test_new_job_starts_from_initial_savepoint() -> None:
 
 
 def test_failed_job_with_stateless_upgrade_mode_restarts_without_its_checkpoint() -> None:
-    (change,) = decide([wanted(upgrade_mode="stateless")], [found(JobStatus.FAILED, kept="chk-7")])
+    (change,) = decide(
+        [wanted(upgrade_mode="stateless")], [observed_job(JobStatus.FAILED, state_path="chk-7")]
+    )
     assert (change.reason, change.restore_path) == ("was failed; starting without state", None)
 
 
 def test_job_declared_as_suspended_is_stopped_and_not_restarted() -> None:
-    running = found(JobStatus.RUNNING)
+    running = observed_job(JobStatus.RUNNING)
     (change,) = decide([wanted(state="suspended")], [running])
     assert (change.action, change.job) == (Action.STOP, running)
-    (change,) = decide([wanted(state="suspended")], [found(JobStatus.FINISHED, kept="savepoint")])
+    (change,) = decide(
+        [wanted(state="suspended")], [observed_job(JobStatus.FINISHED, state_path="savepoint")]
+    )
     assert change.action is Action.KEEP
 
 
 def test_job_removed_from_jobs_yaml_is_stopped_only_with_the_prune_option() -> None:
-    running = found(JobStatus.RUNNING)
-    assert [one.action for one in decide([], [running])] == [Action.KEEP]
-    assert [one.action for one in decide([], [running], prune=True)] == [Action.STOP]
-    assert decide([], [found(JobStatus.FINISHED, kept="savepoint")], prune=True) == []
+    running = observed_job(JobStatus.RUNNING)
+    assert [decision.action for decision in decide([], [running])] == [Action.KEEP]
+    assert [decision.action for decision in decide([], [running], prune=True)] == [Action.STOP]
+    assert decide([], [observed_job(JobStatus.FINISHED, state_path="savepoint")], prune=True) == []
 
 
 def test_flow_apply_fails_if_two_running_jobs_match_one_declared_job() -> None:
     with pytest.raises(ClusterError, match="2 jobs are running for job"):
-        decide([wanted()], [found(JobStatus.RUNNING), found(JobStatus.RUNNING, start_ms=2)])
+        decide(
+            [wanted()],
+            [observed_job(JobStatus.RUNNING), observed_job(JobStatus.RUNNING, start_ms=2)],
+        )

@@ -108,8 +108,8 @@ def test_interrupted_upgrade_rolls_back_to_old_version(monkeypatch: pytest.Monke
 
     with pytest.raises(KeyboardInterrupt):
         upgrades_of(cluster, interrupted).upgrade("job", submission(), "0" * 32)
-    new, again = cluster.submitted
-    assert new.savepoint_path == again.savepoint_path == "/savepoint-1"
+    new, rollback = cluster.submitted
+    assert new.savepoint_path == rollback.savepoint_path == "/savepoint-1"
 
 
 def test_sigterm_while_an_upgrade_is_stopping_the_job_restarts_the_old_version() -> None:
@@ -123,8 +123,8 @@ def test_sigterm_while_an_upgrade_is_stopping_the_job_restarts_the_old_version()
     new.graph.name = "new"
     with pytest.raises(KeyboardInterrupt):
         upgrades_of(cluster).upgrade("job", new, "0" * 32)
-    [again] = cluster.submitted
-    assert (again.name, again.savepoint_path) == ("job", "/savepoint-1")
+    [rollback] = cluster.submitted
+    assert (rollback.name, rollback.savepoint_path) == ("job", "/savepoint-1")
 
 
 def test_job_that_never_started_retains_its_initial_savepoint() -> None:
@@ -132,5 +132,5 @@ def test_job_that_never_started_retains_its_initial_savepoint() -> None:
     cluster = Cluster()
     upgrades_of(cluster)._submit(submission(), "/savepoint-1")
     cluster.states[cluster.submitted[0].job_id] = "CANCELED"
-    [found] = discover_jobs(cluster, "shop")  # type: ignore[arg-type]
-    assert found.state_path == "/savepoint-1"
+    [job] = discover_jobs(cluster, "shop")  # type: ignore[arg-type]
+    assert job.state_path == "/savepoint-1"

@@ -17,8 +17,8 @@ def lines(*rows: Any) -> list[str]:
     return [repr(plain(row)) for row in rows]
 
 
-def describe_diff(old: list[str], again: list[str], new: list[str], *by: str) -> str:
-    return "\n".join(Differences([old, again, new], by).describe("sink"))
+def describe_diff(old: list[str], rerun: list[str], new: list[str], *by: str) -> str:
+    return "\n".join(Differences([old, rerun, new], by).describe("sink"))
 
 
 def test_old_and_new_rows_with_the_same_key_are_shown_as_one_changed_row() -> None:
@@ -47,9 +47,9 @@ def test_key_field_of_a_row_without_field_names_is_selected_by_position() -> Non
 
 
 def test_diff_ignores_rows_that_differ_between_two_runs_of_the_old_job_version() -> None:
-    old, again, new = (lines(("a", 1), ("now", time)) for time in (1, 2, 3))
-    assert not Differences([old, again, new], ["0"])
-    text = describe_diff(old, again, new)
+    old, rerun, new = (lines(("a", 1), ("now", time)) for time in (1, 2, 3))
+    assert not Differences([old, rerun, new], ["0"])
+    text = describe_diff(old, rerun, new)
     assert "2 rows differ between two runs of the old version: use --key FIELDS" in text
 
 
@@ -61,7 +61,9 @@ def test_diff_records_which_of_the_requested_key_fields_occur_in_the_rows() -> N
 def test_diff_counts_each_row_once_as_unchanged_removed_or_added(seed: int) -> None:
     rng = random.Random(seed)
     old, new = ([(rng.randrange(5), rng.randrange(3)) for _ in range(20)] for _ in range(2))
-    found = Differences([lines(*old), lines(*old), lines(*new)], ["0"])
-    gone, came = (sum(map(len, rows.values())) for rows in (found.removed, found.added))
-    assert found.same == (Counter(old) & Counter(new)).total()
-    assert found.same + gone == found.same + came == 20
+    differences = Differences([lines(*old), lines(*old), lines(*new)], ["0"])
+    removed, came = (
+        sum(map(len, rows.values())) for rows in (differences.removed, differences.added)
+    )
+    assert differences.same == (Counter(old) & Counter(new)).total()
+    assert differences.same + removed == differences.same + came == 20

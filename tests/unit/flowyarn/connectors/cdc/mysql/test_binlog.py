@@ -44,7 +44,9 @@ class Described:
         return UNICODE_DECODERS[charset]
 
     def columns(self, schema: str, table: str) -> list[Column]:
-        return [_column(f"c{number}", one) for number, one in enumerate(self.declared)]
+        return [
+            _column(f"c{number}", declaration) for number, declaration in enumerate(self.declared)
+        ]
 
 
 def _column(name: str, declaration: str) -> Column:
@@ -72,8 +74,8 @@ def reader(
 ) -> TransactionReader:
     is_mysql = "mysql" in name
     declared = [declaration for declaration, _ in mysql_values.columns(is_mysql)]
-    wanted = tuple(columns or [f"c{number}" for number in range(len(declared))])
-    table = Table("flow", "recorded", wanted, (0,))
+    column_names = tuple(columns or [f"c{number}" for number in range(len(declared))])
+    table = Table("flow", "recorded", column_names, (0,))
     catalog = Described(declared, not is_mysql)
     return TransactionReader("s", not is_mysql, position, [table], CHARSETS, catalog)
 
@@ -89,10 +91,10 @@ def test_all_column_types_are_decoded(name: str) -> None:
         log.take(event, changes)
     first, second, nulls = mysql_values.rows("mysql" in name)
     updated = [(row[0], 5, *row[2:]) for row in (first, second)]
-    found = [(change.before, change.after) for change in changes]
-    assert found[:3] == [(None, first), (None, second), (None, nulls)]
-    assert found[3:] == [(first, updated[0]), (second, updated[1]), (updated[1], None)]
-    types = [list(map(type, after)) for _, after in found[:2] if after]
+    images = [(change.before, change.after) for change in changes]
+    assert images[:3] == [(None, first), (None, second), (None, nulls)]
+    assert images[3:] == [(first, updated[0]), (second, updated[1]), (updated[1], None)]
+    types = [list(map(type, after)) for _, after in images[:2] if after]
     assert types == [list(map(type, row)) for row in (first, second)]
 
 
@@ -107,11 +109,11 @@ def test_reader_resumes_from_any_position(name: str) -> None:
         stops.append((log.position, len(changes)))
     for position, count in stops:
         rest = list[Change]()
-        again = reader(name, position)
+        resumed = reader(name, position)
         for event in every[_place(every, position) :]:
-            again.take(event, rest)
+            resumed.take(event, rest)
         assert rest == changes[count:]
-        assert again.position == log.position
+        assert resumed.position == log.position
 
 
 def _place(every: Sequence[bytes], position: Position) -> int:

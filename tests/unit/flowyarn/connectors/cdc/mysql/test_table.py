@@ -137,10 +137,10 @@ def builder() -> MySqlSourceBuilder:
 
 def test_datastream_builder_validates_and_builds_source() -> None:
     source = builder().deserializer(JsonDebeziumDeserializationSchema())
-    made: Any = source.startup_options(StartupOptions.latest()).build()
-    names = made.database.selection.names
+    built: Any = source.startup_options(StartupOptions.latest()).build()
+    names = built.database.selection.names
     assert names == (("shop", "orders"), ("shop_[0-9]+", "items_.*"))
-    assert made.startup.mode is StartupMode.LATEST_OFFSET
+    assert built.startup.mode is StartupMode.LATEST_OFFSET
     with pytest.raises(ConfigurationError, match=r"needs deserializer\(\)"):
         builder().build()
     with pytest.raises(
@@ -162,12 +162,12 @@ def test_changes_are_encoded_as_debezium_json() -> None:
     ]
     records = pickle.loads(pickle.dumps(DebeziumRecords("mysql")))
     texts = [*records.copied(orders, [old]).rows(), *records.changed(changes).rows()]
-    told = [json.loads(text) for text in texts]
-    assert "".join(one["op"] for one in told) == "rcudcd"
-    assert told[0]["after"] == {"id": 1, "price": 1.5, "at": "2024-07-01T12:00:00Z"}
-    assert told[2]["before"] == told[0]["after"] and told[2]["after"]["price"] is None
-    assert told[3]["before"]["id"] == 1 and told[4]["after"]["id"] == 2
-    assert told[1]["source"] == {
+    events = [json.loads(text) for text in texts]
+    assert "".join(event["op"] for event in events) == "rcudcd"
+    assert events[0]["after"] == {"id": 1, "price": 1.5, "at": "2024-07-01T12:00:00Z"}
+    assert events[2]["before"] == events[0]["after"] and events[2]["after"]["price"] is None
+    assert events[3]["before"]["id"] == 1 and events[4]["after"]["id"] == 2
+    assert events[1]["source"] == {
         "connector": "mysql",
         "ts_ms": 5000,
         "db": "shop",

@@ -63,29 +63,33 @@ def test_slot_name_is_required() -> None:
 def test_options_configure_database_and_slot() -> None:
     described = table(**{"debezium.database.sslmode": "require", "connect.timeout": "10 s"})
     PostgresCdc().check(described)
-    made: Any = PostgresCdc().database(described)
-    assert made.slot == ("flow_orders", "flowyarn_flow_orders", False)
-    assert made.server.parameters == {"sslmode": "require"}
-    assert (made.server.timeout_s, made.server.retry_timeout_s) == (10, 30)
-    assert made.selection.names == (("public", "orders"),)
-    assert pickle.loads(pickle.dumps(made)) == made
+    built: Any = PostgresCdc().database(described)
+    assert built.slot == ("flow_orders", "flowyarn_flow_orders", False)
+    assert built.server.parameters == {"sslmode": "require"}
+    assert (built.server.timeout_s, built.server.retry_timeout_s) == (10, 30)
+    assert built.selection.names == (("public", "orders"),)
+    assert pickle.loads(pickle.dumps(built)) == built
 
 
 def builder() -> PostgresSourceBuilder:
-    made = PostgresIncrementalSource.builder().hostname("db").username("reader").password("secret")
-    return made.database("shop").slot_name("flow_shop")
+    source_builder = (
+        PostgresIncrementalSource.builder().hostname("db").username("reader").password("secret")
+    )
+    return source_builder.database("shop").slot_name("flow_shop")
 
 
 def test_datastream_builder_validates_and_builds_source() -> None:
-    made = builder().deserializer(JsonDebeziumDeserializationSchema())
+    source_builder = builder().deserializer(JsonDebeziumDeserializationSchema())
     with pytest.raises(ConfigurationError, match=r"PostgresSourceBuilder needs table_list\(\)"):
-        made.build()
-    source: Any = made.schema_list("public").startup_options(StartupOptions.committed()).build()
+        source_builder.build()
+    source: Any = (
+        source_builder.schema_list("public").startup_options(StartupOptions.committed()).build()
+    )
     assert source.database.selection.names == (("public", ".*"),)
     assert source.database.server.port == 5432
     with pytest.raises(
         ConfigurationError, match="does not support the startup mode earliest-offset"
     ):
-        made.startup_options(StartupOptions.earliest()).build()
+        source_builder.startup_options(StartupOptions.earliest()).build()
     with pytest.raises(ConfigurationError, match="'decoderbufs' is not supported"):
         builder().decoding_plugin_name("decoderbufs")

@@ -16,7 +16,7 @@ def install(
     info = site / f"{name}-1.0.dist-info"
     info.mkdir(parents=True)
     (site / f"{name}.py").touch()
-    requires = "".join(f"Requires-Dist: {one}\n" for one in needs)
+    requires = "".join(f"Requires-Dist: {requirement}\n" for requirement in needs)
     for extra in set(re.findall(r"extra == .(\w+)", requires)):
         requires += f"Provides-Extra: {extra}\n"
     (info / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n{requires}")
@@ -37,10 +37,10 @@ def test_development_tools_and_their_exclusive_dependencies_are_excluded(tmp_pat
     install(tmp_path, "packaging")
     install(tmp_path, "colors")
     install(tmp_path, "mine", "packaging (>=2)", requested=True)
-    found = scan_distributions([tmp_path])
-    assert found.left_out == ["pluggy", "pytest"]
-    assert str(tmp_path / "pluggy.py") in found.left_out_files
-    assert str(tmp_path / "packaging.py") not in found.left_out_files
+    scan = scan_distributions([tmp_path])
+    assert scan.left_out == ["pluggy", "pytest"]
+    assert str(tmp_path / "pluggy.py") in scan.left_out_files
+    assert str(tmp_path / "packaging.py") not in scan.left_out_files
 
 
 def test_requested_or_required_distributions_are_included(tmp_path: Path) -> None:
@@ -55,8 +55,8 @@ def test_requested_or_required_distributions_are_included(tmp_path: Path) -> Non
 def test_dev_and_kubernetes_extras_are_excluded_unless_requested_or_required(
     tmp_path: Path,
 ) -> None:
-    dev = [f"{one}; extra == 'dev'" for one in ("browser", "avro", "wanted", "shared")]
-    pods = [f"{one}; extra == 'kubernetes'" for one in ("pods", "shared")]
+    dev = [f"{name}; extra == 'dev'" for name in ("browser", "avro", "wanted", "shared")]
+    pods = [f"{name}; extra == 'kubernetes'" for name in ("pods", "shared")]
     install(tmp_path, "flowyarn", *dev, *pods, 'avro; extra == "avro"', "core")
     install(tmp_path, "browser", "driver")
     install(tmp_path, "wanted", requested=True)
@@ -89,10 +89,12 @@ def test_distribution_cache_is_refreshed_after_install(tmp_path: Path) -> None:
 
 
 def test_editable_distributions_are_identified(tmp_path: Path) -> None:
-    mine = install(tmp_path, "mine", editable=True)
-    own = install(tmp_path, "flowyarn")
+    editable = install(tmp_path, "mine", editable=True)
+    flowyarn_path = install(tmp_path, "flowyarn")
     install(tmp_path, "other")
-    assert sorted(scan_distributions([tmp_path]).editable_info) == sorted([str(mine), str(own)])
+    assert sorted(scan_distributions([tmp_path]).editable_info) == sorted(
+        [str(editable), str(flowyarn_path)]
+    )
 
 
 def test_sources_of_an_editable_install_are_found_through_its_pth_file(tmp_path: Path) -> None:

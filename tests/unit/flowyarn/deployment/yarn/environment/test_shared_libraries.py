@@ -34,16 +34,16 @@ def test_transitive_libraries_are_resolved_in_loader_order(
         (tmp_path / file).touch()
     for file in ("system/libb.so", "system/liba.so"):
         (tmp_path / file).touch()
-    said = {
+    dynamic_sections = {
         python / "bin/python": Dynamic(needed=("libpy.so",), runpath=("$ORIGIN/../lib",)),
         packages / "x.so": Dynamic(needed=("liba.so", "libc.so.6"), runpath=("$ORIGIN/x.libs",)),
         packages / "y.so": Dynamic(needed=("libb.so", "libnowhere.so")),
         system / "libb.so": Dynamic(needed=("liba.so",), runpath=(str(system),)),
     }
-    monkeypatch.setattr(shared_libraries, "read_dynamic", said.get)
+    monkeypatch.setattr(shared_libraries, "read_dynamic", dynamic_sections.get)
     monkeypatch.setenv("LD_LIBRARY_PATH", str(system))
     search = LibrarySearch(python / "bin/python")
-    found = search.closure([python / "bin/python", packages / "x.so"], [packages])
-    assert found == {"libpy.so": python / "bin/../lib/libpy.so"}
-    found = search.closure([packages / "x.so", packages / "y.so"], [packages])
-    assert found == {"libb.so": system / "libb.so", "liba.so": system / "liba.so"}
+    libraries = search.closure([python / "bin/python", packages / "x.so"], [packages])
+    assert libraries == {"libpy.so": python / "bin/../lib/libpy.so"}
+    libraries = search.closure([packages / "x.so", packages / "y.so"], [packages])
+    assert libraries == {"libb.so": system / "libb.so", "liba.so": system / "liba.so"}

@@ -31,13 +31,13 @@ def test_container_display_names_stay_unique_after_a_resource_manager_failover()
         for number in (1, 2)
     ]
     names.register(ids)
-    found = {one: names.process(one, "node") for one in ids}
-    assert [one.short for one in found.values()] == [
+    processes = {container_id: names.process(container_id, "node") for container_id in ids}
+    assert [process.short for process in processes.values()] == [
         *("tm-1.e31", "tm-2.e31", "jm", "tm-2"),
         *("jm#2", "tm-2#2"),
         *("jm#3", "tm-2#3", "tm-1.e1#3", "tm-2.e1#3"),
     ]
-    assert [one.short for one in found.values() if one.role == "jobmanager"] == [
+    assert [process.short for process in processes.values() if process.role == "jobmanager"] == [
         "jm",
         "jm#2",
         "jm#3",
@@ -45,6 +45,6 @@ def test_container_display_names_stay_unique_after_a_resource_manager_failover()
 
 
 def test_container_id_is_parsed_into_attempt_epoch_and_number() -> None:
-    found = ContainerNumbers.of("container_e17_1795475686483_0042_03_000012")
-    assert found == ContainerNumbers(attempt=3, epoch=17, number=12)
+    numbers = ContainerNumbers.of("container_e17_1795475686483_0042_03_000012")
+    assert numbers == ContainerNumbers(attempt=3, epoch=17, number=12)
     assert ContainerNumbers.of("something else") == ContainerNumbers()

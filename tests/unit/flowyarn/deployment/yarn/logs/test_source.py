@@ -34,13 +34,13 @@ def test_logs_are_fetched_from_the_job_manager_if_the_user_lacks_yarn_view_permi
     yarn: Any, hadoop: HadoopConfiguration
 ) -> None:
     yarn.answers[f"/apps/{ID}"] = {"app": HIDDEN}
-    said: list[str] = []
-    logs = YarnLogs(hadoop, ID, said.append, rest=lambda: JobManager())  # type: ignore[arg-type,return-value]
+    messages: list[str] = []
+    logs = YarnLogs(hadoop, ID, messages.append, rest=lambda: JobManager())  # type: ignore[arg-type,return-value]
     (file,) = logs.poll().files
     assert (file.name, b"".join(file.read(0))) == ("jobmanager.log", b"text")
     yarn.answers[f"/apps/{ID}"] = {"app": {**HIDDEN, "state": "FINISHED"}}
     assert logs.poll().ended
-    assert said == [f"{ID} has ended; `flow logs` shows its last lines"]
+    assert messages == [f"{ID} has ended; `flow logs` shows its last lines"]
 
 
 def test_logs_of_an_ended_application_are_sought_on_hdfs_if_yarn_denies_view_permission(

@@ -113,7 +113,7 @@ def test_variable_length_integers_of_every_size_are_decoded(number: int) -> None
 
 
 @pytest.mark.parametrize(
-    ("data", "what"),
+    ("data", "message"),
     [
         (b"", "too short"),
         (b"IndexedLog" * 9, "does not end with the TFile magic number"),
@@ -121,8 +121,8 @@ def test_variable_length_integers_of_every_size_are_decoded(number: int) -> None
         (tfile([(b"k", b"v")], compression="lzo", block=1), r"unsupported compression \(lzo\)"),
     ],
 )
-def test_invalid_or_unsupported_tfile_is_rejected(data: bytes, what: str) -> None:
-    with pytest.raises(TFileError, match=what):
+def test_invalid_or_unsupported_tfile_is_rejected(data: bytes, message: str) -> None:
+    with pytest.raises(TFileError, match=message):
         opened(data)
 
 
@@ -160,10 +160,10 @@ def test_aggregated_logs_are_found_in_both_directory_layouts(tmp_path: Path, pla
     ]
     (directory / "node-1_8041").write_bytes(tfile(records, block=200))
     (directory / "node-2_8041.tmp").write_bytes(b"not whole yet")
-    found = collected(tmp_path).files()
-    assert {one.name: b"".join(one.read(0)) for one in found} == files
-    assert {(one.container, one.node) for one in found} == {(CONTAINER, "node-1")}
-    assert b"".join(found[0].read(4990)) == b"line\nline\n"
+    log_files = collected(tmp_path).files()
+    assert {file.name: b"".join(file.read(0)) for file in log_files} == files
+    assert {(file.container, file.node) for file in log_files} == {(CONTAINER, "node-1")}
+    assert b"".join(log_files[0].read(4990)) == b"line\nline\n"
 
 
 def test_missing_aggregated_logs_return_no_files(tmp_path: Path) -> None:

@@ -49,7 +49,7 @@ End of LogType:taskmanager.log
 
 def test_yarn_logs_output_is_split_into_files_by_the_length_in_each_header() -> None:
     files = yarn_command.parse(io.BytesIO(OUTPUT))
-    assert [(one.process.short, one.process.host, one.name, one.size) for one in files] == [
+    assert [(file.process.short, file.process.host, file.name, file.size) for file in files] == [
         ("jm", "node-1", "jobmanager.log", 27),
         ("jm", "node-1", "jobmanager.err", 0),
         ("tm-2", "node-2", "taskmanager.log", 4),
@@ -63,7 +63,7 @@ def test_failed_fallback_to_the_yarn_logs_command_also_reports_the_original_erro
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")
-    why = UnknownFormatError("the collected logs cannot be read", detail="lzo is not known")
+    cause = UnknownFormatError("the collected logs cannot be read", detail="lzo is not known")
     with pytest.raises(ClusterError, match="the collected logs cannot be read") as caught:
-        yarn_command.logs_by_command("application_1_1", "anna", why)
+        yarn_command.logs_by_command("application_1_1", "anna", cause)
     assert "lzo is not known\ncould not fall back to `yarn logs`" in (caught.value.detail or "")

@@ -45,9 +45,9 @@ def test_concurrent_requests_for_same_page_get_same_result() -> None:
     gone_on = threading.Event()
     operation = Operation(lambda: TableResult(FIELDS, rows()), is_query=True)
     with ThreadPoolExecutor(2) as threads:
-        asked = [threads.submit(operation.page, 0) for _ in range(2)]
+        futures = [threads.submit(operation.page, 0) for _ in range(2)]
         goes_on.set()
-        first, second = (one.result(DEADLINE_S) for one in asked)
+        first, second = (future.result(DEADLINE_S) for future in futures)
     assert first is second
     gone_on.set()
 

@@ -12,9 +12,10 @@ from tests.style.public_api import docstring_problems, public_definitions
 from tests.style.terminology import nonstandard_terms, vague_names
 
 ROOT: Final = Path(__file__).parents[2]
-_PRODUCT: Final = ("flowyarn", "engine")
-_SUPPORT: Final = (
-    *sorted(path.name for path in ROOT.glob("*.md")),
+_CHECKED: Final = (
+    "flowyarn",
+    "engine",
+    *sorted(path.name for path in ROOT.iterdir() if path.suffix in (".md", ".py")),
     "benchmarks",
     "conf",
     "examples",
@@ -25,8 +26,8 @@ _SUPPORT: Final = (
 )
 _SUFFIXES: Final = {"", *".css .html .java .js .md .proto .py .pyx .sh .toml .yaml .yml".split()}  # noqa: SIM905
 #: The rules quote the phrases that they forbid, and so do their tests.
+_EXEMPT_FROM_TERMS: Final = (ROOT / "tests/style", ROOT / "tests/unit/style")
 _SKIPPED_DIRECTORIES: Final = {
-    "style",
     "__pycache__",
     "build",
     "connector_savepoints",
@@ -37,7 +38,7 @@ _SKIPPED_DIRECTORIES: Final = {
 
 
 def _files(top: str) -> Iterator[Path]:
-    if top.endswith(".md"):
+    if (ROOT / top).is_file():
         yield ROOT / top
     for directory, children, names in os.walk(ROOT / top):
         children[:] = sorted(
@@ -51,12 +52,12 @@ def _files(top: str) -> Iterator[Path]:
 
 
 def _findings() -> Iterator[str]:
-    for top in (*_PRODUCT, *_SUPPORT):
+    for top in _CHECKED:
         for path in _files(top):
             source, is_python = path.read_text(errors="replace"), path.suffix == ".py"
-            findings = list(nonstandard_terms(source, is_python))
-            if is_python and top in _PRODUCT:
-                findings += vague_names(source)
+            findings = list(vague_names(source)) if is_python else []
+            if path.parent not in _EXEMPT_FROM_TERMS:
+                findings += nonstandard_terms(source, is_python)
             for line, message in sorted(findings):
                 yield f"{path.relative_to(ROOT)}:{line}: {message}"
     for definition in public_definitions():

@@ -85,9 +85,10 @@ def _stop(process: subprocess.Popen[str]) -> None:
     process.terminate()
     with suppress(subprocess.TimeoutExpired):
         process.wait(_STOP_TIMEOUT_S)
-    for member in (process, *tree):
+    process.kill()
+    for descendant in tree:
         with suppress(psutil.NoSuchProcess):
-            member.kill()
+            descendant.kill()
     process.wait()
 
 

@@ -78,12 +78,6 @@ _LAYOUTS = {
     "startup": _Layout("Local startup", (PYFLINK, BYTEWAX, FLINK), {"wall": "s"}, False),
     "yarn": _Layout("Startup on YARN", (), {"wall": "s"}, False),
 }
-#: The comparisons on files that the README quotes, by section and peer.
-_HIGHLIGHTS = {
-    ("datastream", PYFLINK): "PyFlink with small lambdas, most of which it vectorizes",
-    ("nexmark", FLINK): "Flink's Java API on Nexmark",
-    ("sql-flat", FLINK): "Flink SQL on Nexmark",
-}
 #: The load and the metric of each column in the overview of the `production` section.
 _PRODUCTION_COLUMNS = {
     "CPU per record on a backlog (µs)": ("backlog", "cpu"),
@@ -181,7 +175,7 @@ def _comparisons(sections: Mapping[str, Section]) -> Iterator[_Comparison]:
 
 
 def _production_overview(section: Section) -> str:
-    """Return a sentence that compares flowyarn with Flink, and a table of all systems' medians."""
+    """Return sentences that compare flowyarn with Flink, and a table of all systems' medians."""
     rows = []
     for job, system in dict.fromkeys((_job_of(s.case), s.system) for s in section.series):
         cells = [
@@ -193,9 +187,30 @@ def _production_overview(section: Section) -> str:
     steady = [ratio for case, ratio in section.ratios(FLINK, "cores").items() if "1,000" in case]
     text = (
         f"flowyarn needs {_range(backlog)} times Flink's CPU on a backlog, and {_range(steady)} "
-        "times at 1,000 records per second. Lower values are better, and the best are bold."
+        "times at 1,000 records per second."
     )
-    return f"{textwrap.fill(text, 100)}\n\n{_table(['Job', 'System', *_PRODUCTION_COLUMNS], rows)}"
+    if overloaded := _overloaded_cases(section, FLINK):
+        text += f" It cannot keep up in these cases, which Flink sustains: {'; '.join(overloaded)}."
+    case, ratio = max(section.ratios(FLINK, "p99").items(), key=lambda item: item[1])
+    if ratio > 1:
+        text += f" Its p99 latency is up to {factor(ratio)} times Flink's ({case})."
+    note = (
+        "Lower values are better, and the lowest CPU usage is bold. Each latency and memory figure "
+        "comes from one run. Flink's latency depends on its garbage collector and mini-batches, and "
+        "its memory on the heap size (3 GB here)."
+    )
+    table = _table(["Job", "System", *_PRODUCTION_COLUMNS], rows)
+    return "\n\n".join([textwrap.fill(text, 100), table, textwrap.fill(note, 100)])
+
+
+def _overloaded_cases(section: Section, peer: str) -> list[str]:
+    """Return the cases with a rate that the peer sustains and flowyarn does not."""
+    return [
+        series.case
+        for series in section.series
+        if series.system == FLOWYARN and series.error == OVERLOADED
+        if (other := section.find(series.case, peer)) and not other.error
+    ]
 
 
 def _job_of(case: str) -> str:
@@ -207,11 +222,16 @@ def _median_cell(section: Section, case: str, system: str, metric: str) -> str:
     if not (series and (median := series.median(metric))):
         return _cell(series, metric)
     best = min(filter(None, (s.median(metric) for s in section.series if s.case == case)))
-    return f"**{_number(median)}**" if median == best else _number(median)
+    is_bold = median == best and metric in ("cpu", "cores")
+    return f"**{_number(median)}**" if is_bold else _number(median)
 
 
 def _range(ratios: Collection[float]) -> str:
-    return " to ".join(dict.fromkeys(f"{ratio:.1f}" for ratio in (min(ratios), max(ratios))))
+    return " to ".join(dict.fromkeys(map(_multiple, (min(ratios), max(ratios)))))
+
+
+def _multiple(ratio: float) -> str:
+    return factor(ratio) if ratio >= 1 else f"{ratio:.2g}"
 
 
 def _summary_table(comparisons: Sequence[_Comparison]) -> str:
@@ -227,10 +247,14 @@ def _summary_table(comparisons: Sequence[_Comparison]) -> str:
 def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section]) -> str:
     rows = []
     for c in comparisons:
-        if lost := [case for case in c.worst_first if c.ratios[case] > 1]:
-            largest = "; ".join(f"{case} ({factor(c.ratios[case])}×)" for case in lost[:3])
-            count = f"{len(lost)} of {len(c.ratios)}"
-            rows.append([c.title, c.peer, _METRICS[c.metric], count, largest])
+        lost = [
+            f"{case} ({factor(c.ratios[case])}×)" for case in c.worst_first if c.ratios[case] > 1
+        ]
+        is_steady = c.metric in ("cores", "p99")
+        overloaded = _overloaded_cases(sections[c.section], c.peer) if is_steady else []
+        if lost := [f"{case} ({OVERLOADED})" for case in overloaded] + lost:
+            count = f"{len(lost)} of {len(c.ratios) + len(overloaded)}"
+            rows.append([c.title, c.peer, _METRICS[c.metric], count, "; ".join(lost[:3])])
     titles = ["Benchmark", "Compared with", "Metric", "Cases lost", "Largest losses"]
     parts = [_table(titles, rows) if rows else "flowyarn lost no completed case."]
     errors = [
@@ -240,24 +264,21 @@ def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section])
         if series.error
     ]
     if errors:
-        parts += ["These cases are excluded from all ratios:", "\n".join(errors)]
+        parts += ["These cases are excluded from all ratios and means:", "\n".join(errors)]
     return "\n\n".join(parts)
 
 
 def _highlight(comparisons: Sequence[_Comparison]) -> str:
-    """Return the README's sentences about files: the main means, and the worst loss to Flink."""
-    means = [
-        f"{_in_words(c.mean)} CPU than {_HIGHLIGHTS[c.section, c.peer]}"
-        for c in comparisons
-        if (c.section, c.peer) in _HIGHLIGHTS
-    ]
-    against_flink = [c for c in comparisons if c.peer == FLINK and c.section != "production"]
-    worst = max(against_flink, key=lambda c: max(c.ratios.values()))
-    case = worst.worst_first[0]
+    """Return the README's sentences about the benchmarks that read files."""
+    by_name = {(c.section, c.peer): c for c in comparisons}
+    java, sql = by_name["nexmark", FLINK], by_name["sql-flat", FLINK]
+    lambdas = by_name["datastream", PYFLINK]
     text = (
-        f"In the geometric mean, flowyarn needs {'; '.join(means[:-1])}; and {means[-1]}. "
-        f"In its worst case ({worst.title}: {case}), it needs {_in_words(worst.ratios[case])} CPU "
-        "than Flink."
+        f"On Nexmark, flowyarn needs {_multiple(java.mean)} times the CPU of Flink's Java API "
+        f"({_multiple(max(java.ratios.values()))} times for the worst query) and "
+        f"{_multiple(sql.mean)} times that of Flink SQL. Its best case is small lambdas that "
+        f"flowyarn can vectorize, where PyFlink needs {_multiple(1 / lambdas.mean)} "
+        "times as much CPU. These figures are geometric means."
     )
     return textwrap.fill(text, 100)
 
@@ -309,8 +330,9 @@ def _inputs(section: Section, systems: Sequence[str]) -> str:
         sizes = [s.records for s in series if s.records]
         runs = [max(map(len, s.values.values())) for s in series if not s.error]
         facts = [f"{_span(sizes)} records"] if sizes else []
-        facts += [f"{_span(runs)} run{'s' * (max(runs) > 1)} per case"] if runs else []
-        facts.append(f"{sum(s.is_checked for s in series)} of {len(series)} results verified")
+        facts += [f"{_span(runs)} round{'s' * (max(runs) > 1)} per case"] if runs else []
+        completed = [s for s in series if s.error != OVERLOADED]
+        facts.append(f"{sum(s.is_checked for s in series)} of {len(completed)} results verified")
         lines.append(f"- {system}: {', '.join(facts)}.")
     return "\n".join(lines)
 
@@ -351,11 +373,12 @@ def _conditions(sections: Mapping[str, Section]) -> str:
                 setup.setdefault(component, set()).add(description)
     versions = [[component, " and ".join(sorted(names))] for component, names in setup.items()]
     loads = [
-        [f"`{name}`", f"{section.duration_s / 60:.1f}", f"{section.busy_cores:.2f}"]
+        [f"`{name}`", section.setup.get("Python", "–")]
+        + [f"{section.duration_s / 60:.1f}", f"{section.busy_cores:.2f}"]
         + [f"{load:.1f}" for load in section.loads]
         for name, section in sections.items()
     ]
-    titles = ["Section", "Minutes", "Busy cores before", "Mean load", "Maximum load"]
+    titles = ["Section", "Python", "Minutes", "Busy cores before", "Mean load", "Maximum load"]
     return f"{_table(['Component', 'Description'], versions)}\n\n{_table(titles, loads)}"
 
 
@@ -402,10 +425,6 @@ def _ratio(ratio: float | None) -> str:
 
 def _relative(ratio: float) -> str:
     return f"**{factor(ratio)}× more**" if ratio > 1 else f"{factor(ratio)}× less"
-
-
-def _in_words(ratio: float) -> str:
-    return f"{factor(ratio)} times {'more' if ratio > 1 else 'less'}"
 
 
 def _span(counts: Sequence[int]) -> str:

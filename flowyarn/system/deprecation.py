@@ -30,7 +30,7 @@ class RenamedAttributes:
 
 
 def adopt_old_names(instance: object) -> None:
-    """Apply old names that bypassed the class definition and the aliases.
+    """Move attributes that were set under an old name after class creation to the new name.
 
     Unpickling fills the `__dict__` of an instance directly. cloudpickle, like a program that
     patches a class, assigns class attributes after the class has been created.
@@ -44,7 +44,7 @@ def adopt_old_names(instance: object) -> None:
 
 
 def _move_overrides(cls: type[RenamedAttributes]) -> None:
-    """Move each definition of an old name that takes precedence in `cls` to the new name."""
+    """Rename each override of an old name, unless an earlier class in the MRO has the new name."""
     for old, new in cls._deprecated_names.items():
         for base in cls.__mro__:
             members = vars(base)

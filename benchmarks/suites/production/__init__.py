@@ -1,4 +1,4 @@
-"""Kafka-to-Kafka jobs with checkpoints: CPU on a backlog; cores, latency and memory when steady."""
+"""CPU time, latency and memory of Kafka-to-Kafka jobs, on a backlog and at steady rates."""
 
 from __future__ import annotations
 
@@ -128,8 +128,9 @@ class _Trial:
         self._customers = self._backlog_topic(inputs.customer_snapshot())
 
     def measure(self, running: Mapping[str, Contender]) -> Iterator[Series]:
-        """Apply the steady rates first, because a JVM keeps the memory that a backlog needed."""
+        """Measure every system at the steady rates and on a backlog."""
         self._warm_up(running)
+        # The steady rates are first, because a JVM keeps the memory that a backlog needed.
         steady = []
         for rate in RATES:
             duration_s = self._warm_up_s + self._options.rounds * _ROUND_S
@@ -150,7 +151,7 @@ class _Trial:
         return size // 5 if system == PYFLINK else size
 
     def _warm_up(self, running: Mapping[str, Contender]) -> None:
-        """Let the JIT compiler of each JVM process the job."""
+        """Run the job twice in each JVM to trigger JIT compilation."""
         for name, contender in running.items():
             if isinstance(contender, contenders.Jvm):
                 source = self._job.create_input(self._backlog_size(name) // 5, _BACKLOG_RATE)

@@ -1,4 +1,4 @@
-"""The ways in which the systems run a job."""
+"""Runners that start the jobs on flowyarn, Flink, PyFlink and Bytewax."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Contender(ABC):
 
     @abstractmethod
     def run_unbounded(self, request: Request) -> AbstractContextManager[int]:
-        """Run a job during a `with` block, whose value is the root of the job's process tree."""
+        """Return a context manager that runs a job and yields its root process ID."""
 
     def has_checkpoint(self, request: Request) -> bool:
         return any(Path(request.checkpoints).glob("*/chk-*/_metadata"))
@@ -195,7 +195,7 @@ class Jvm(Contender):
 
 
 def flink(options: Mapping[str, str]) -> Contender:
-    """Start Flink's Java API and Flink SQL."""
+    """Start a JVM that runs DataStream and SQL jobs on Flink."""
     return Jvm(systems.flink_command("Production"), systems.FLINK_ENVIRON, options)
 
 

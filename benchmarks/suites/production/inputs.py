@@ -36,7 +36,7 @@ class Message(NamedTuple):
 
 
 class Result(NamedTuple):
-    """An output message, with the time at which the broker appended it. None is a tombstone."""
+    """An output message and the time of its append. A `value` of None is a tombstone."""
 
     key: bytes | None
     value: bytes | None
@@ -211,7 +211,8 @@ class SpendingInput(_ShopEvents):
     """The input of spending.py.
 
     The order of a user's events depends on how a system interleaves the partitions. In any order,
-    the running totals form chains that start at zero, and each timer reports the end of a chain.
+    each total must start at zero or extend an earlier total. A chain is such a sequence of totals,
+    and a timer must report its last total.
     """
 
     def verify(self, results: Sequence[Result], is_bounded: bool) -> list[tuple[int, int]]:

@@ -260,7 +260,7 @@ class Keyed(MapFunction, FilterFunction, FlatMapFunction):
         return [value]
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_every=2)
 @pytest.mark.parametrize("step", ["map", "filter", "flat_map"])
 @pytest.mark.parametrize("function", [Keyed(), None])
 def test_user_functions_on_keyed_streams_need_no_framework_python_call_per_record(

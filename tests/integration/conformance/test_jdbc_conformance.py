@@ -621,7 +621,7 @@ LOOKUPS: Final = on_both(
 )
 
 
-@pytest.mark.extended(except_every=6)
+@pytest.mark.extended(except_every=5)
 @cases(LOOKUPS)
 def test_lookup_is_evaluated_by_the_database(jdbc: Jdbc, case: tuple[str, str]) -> None:
     jdbc.compare_rows(people(jdbc), lookup_query("k, id", *case, kind="LEFT"))

@@ -71,7 +71,7 @@ def builder(servers: dict[str, str], topic: str) -> KafkaSinkBuilder:
     return sink_builder
 
 
-@pytest.mark.extended(after=3)
+@pytest.mark.extended(except_every=2)
 @pytest.mark.parametrize("guarantee", DeliveryGuarantee)
 @pytest.mark.parametrize("checkpoints", [False, True])
 def test_sink_writes_all_records_with_each_delivery_guarantee(

@@ -80,7 +80,7 @@ class Shown(WindowFunction):
         return [(key, (window.start, window.end), list(inputs))]
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(after=7)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("assigner", ASSIGNERS)
 @settings(max_examples=150)

@@ -168,7 +168,7 @@ def test_starting_a_new_snapshot_aborts_the_unfinished_previous_one() -> None:
     assert len(list(second)) == 1
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 3, 4])
 def test_each_subtask_restores_only_its_key_groups(parallelism: int) -> None:

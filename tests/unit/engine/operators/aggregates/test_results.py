@@ -97,7 +97,7 @@ def test_running_aggregates_follow_java_overflow_rules_for_extreme_integers(
     ]
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @settings(max_examples=40)
@@ -136,7 +136,7 @@ WINDOWS = {
 }
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_every=5)
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @pytest.mark.parametrize("windows", WINDOWS)
 @settings(max_examples=25)

@@ -436,7 +436,7 @@ CASES: Final[dict[str, Callable[[Draws], Case]]] = {
 }
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(after=2 * len(CASES))
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("seed", SEEDS)

@@ -330,12 +330,11 @@ class SinkSpec(OperatorSpec, frozen=True, kw_only=True):
 
     sink: Any
     snapshot_source_ids: tuple[str, ...] = ()
+    replaces_contents: bool = False
+    requires_empty: bool = False
 
     def __post_init__(self) -> None:
         adopt_old_names(self.sink)  # also runs when the specification is unpickled
-
-    replaces_contents: bool = False
-    requires_empty: bool = False
 
 
 class LegacySinkSpec(OperatorSpec, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""Adds each user's running total to shop events, and reports the total after 30 seconds.
+"""Tracks the spending of each user with keyed state and an event-time timer.
 
 PyFlink and flowyarn run this file unchanged. Usage: spending.py REQUEST, where REQUEST is a
 `Request` of contenders.py in JSON.

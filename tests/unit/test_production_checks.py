@@ -96,6 +96,18 @@ def test_check_rejects_a_wrong_or_missing_result(
         source.verify(_results(rows[: len(rows) // 3]), is_bounded=False)
 
 
+def test_check_rejects_a_job_that_keeps_no_state() -> None:
+    source, rows = inputs.SpendingInput(1500, 100), []
+    for event in _documents(source):
+        if event["type"] != "heartbeat":
+            user, item = event["user"], event["item"]
+            basket = {"user": user["id"], "count": 1, "total": item["price"] * item["quantity"]}
+            details = {"event_id": event["event_id"], "sku": item["sku"]}
+            rows += [{**details, "country": user["country"], **basket}, basket]
+    with pytest.raises(WrongResultError, match="before its timer"):
+        source.verify(_results(rows), is_bounded=True)
+
+
 def test_window_latency_counts_from_the_record_that_closes_the_window() -> None:
     source = inputs.RevenueInput(1500, 100)
     closed = [row for row in _revenue(source) if row["window_start"].endswith(":00")]

@@ -25,6 +25,8 @@ _PLATFORMS = ("linux", "android", "windows")
 _ACTIONS = ("heartbeat", "click", "purchase", "view", "view")
 #: The window size and the watermark delay of revenue.sql.
 _WINDOW_MS, _WATERMARK_DELAY_MS = 10_000, 2_000
+#: The delay of the timer of spending.py.
+_REPORT_DELAY_MS = 30_000
 
 
 class Message(NamedTuple):
@@ -222,6 +224,7 @@ class SpendingInput(_ShopEvents):
             if event.action != "heartbeat"
         }
         causes = []
+        chains: Counter[int] = Counter()
         # A state counts +1 when an event creates it, and -1 when an event or a timer replaces it.
         states: Counter[tuple[int, int, float]] = Counter()
         for result in results:
@@ -239,6 +242,8 @@ class SpendingInput(_ShopEvents):
             previous = count - 1, total - event.price * event.quantity
             if previous != (0, 0):
                 states[user, *previous] -= 1
+            else:
+                chains[user] += 1
             causes.append((index, result.append_time_ms))
         if pending:
             raise MissingResultError(f"{len(pending)} results are missing")
@@ -247,6 +252,11 @@ class SpendingInput(_ShopEvents):
         open_chains = Counter(user for user, _, _ in states.elements())
         if max(open_chains.values(), default=0) > (0 if is_bounded else 1):
             raise WrongResultError("a total was not reported by a timer")
+        # A chain lasts until its timer fires, in event time or, in Bytewax, in processing time.
+        times_ms = [result.append_time_ms for result in results]
+        duration_ms = max(self._events[-1].offset_ms, max(times_ms) - min(times_ms))
+        if max(chains.values()) > duration_ms // _REPORT_DELAY_MS + 1:
+            raise WrongResultError("a total was reset before its timer was due")
         return causes
 
 

@@ -94,6 +94,10 @@ def _parse_arguments() -> argparse.Namespace:
         parser.error("--render requires `report` without suites")
     if arguments.is_report and (arguments.only or arguments.systems or arguments.queries):
         parser.error("`report` does not support --only, --systems and --queries")
+    if arguments.queries and any(SUITES[name].module != "nexmark_sql" for name in names):
+        parser.error("--queries applies only to the sql-* suites")
+    if arguments.baseline and names and "regression" not in names:
+        parser.error("--baseline applies only to the regression suite")
     if "regression" in names and not arguments.baseline:
         parser.error("the regression suite requires --baseline")
     if arguments.rounds is not None and arguments.rounds < 1:

@@ -1,4 +1,4 @@
-"""Deterministic benchmark input, generated once in benchmarks/data (not committed).
+"""Deterministic benchmark input, generated once in benchmarks/.data (not committed).
 
     words_<n>.txt          n million Zipf-distributed words (50,000 distinct), ten per line
     readings_<n>.csv       n million sensor readings: id,timestamp in ms,temperature
@@ -16,7 +16,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.csv
 
-DIRECTORY = Path(__file__).parent / "data"
+#: The directory is hidden, because a job on a cluster ships all other files of this package.
+DIRECTORY = Path(__file__).parent / ".data"
 VOCABULARY = 50_000
 SENSORS = 10_000
 MILLION = 1_000_000

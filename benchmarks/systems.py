@@ -37,7 +37,7 @@ def install(systems: Iterable[str]) -> None:
 
 def flink_command(program: str, *jvm_options: str) -> list[str]:
     """Return the command that runs a Java class of `peers/flink`."""
-    target = PEERS / "flink" / "target"
+    target = PEERS / "flink" / ".target"
     packages = ("lang", "util", "net", "nio")
     opens = [f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in packages]
     class_path = f"{target}/classes:{target}/lib/*"

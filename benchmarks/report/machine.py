@@ -30,8 +30,8 @@ def setup() -> dict[str, str]:
         "Python": platform.python_version(),
         **{name: metadata.version(name) for name in ("flowyarn", "PyArrow", "NumPy", "DuckDB")},
         "Java": java.stdout.splitlines()[0],
-        "Flink runtime": _version("flink/target/lib/flink-runtime-[0-9]*.jar"),
-        "Flink SQL planner": _version("flink/target/lib/flink-table-planner*.jar"),
+        "Flink runtime": _version("flink/.target/lib/flink-runtime-[0-9]*.jar"),
+        "Flink SQL planner": _version("flink/.target/lib/flink-table-planner*.jar"),
         "PyFlink": _version(".venv-pyflink/lib/*/site-packages/apache_flink-*.dist-info"),
         "Bytewax": _version(".venv-bytewax/lib/*/site-packages/bytewax-*.dist-info"),
     }

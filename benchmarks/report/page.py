@@ -196,8 +196,8 @@ def _production_overview(section: Section) -> str:
         text += f" Its p99 latency is up to {factor(ratio)} times Flink's ({case})."
     note = (
         "Lower values are better, and the lowest CPU usage is bold. Each latency and memory figure "
-        "comes from one run. Flink's latency depends on its garbage collector and mini-batches, and "
-        "its memory on the heap size (3 GB here)."
+        "comes from one run. Flink's latency depends on its garbage collector and mini-batches, "
+        "and its memory on the heap size (3 GB here)."
     )
     table = _table(["Job", "System", *_PRODUCTION_COLUMNS], rows)
     return "\n\n".join([textwrap.fill(text, 100), table, textwrap.fill(note, 100)])

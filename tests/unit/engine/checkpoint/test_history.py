@@ -82,7 +82,7 @@ def test_failed_checkpoint_is_listed_as_completed_if_its_metadata_write_succeede
 
 
 def test_old_checkpoints_are_evicted_but_counted() -> None:
-    job = WatchedJob(shown=2, retained=2)
+    job = WatchedJob(history_size=2, retained=2)
     for number in range(1, 5):
         job.checkpoint(number, at_ms=number * 1000)
     assert [checkpoint.checkpoint_id for checkpoint in job.history.checkpoints] == [3, 4]

@@ -16,27 +16,27 @@ def test_unchained_source_has_the_same_operator_id_as_in_flink(g):
 
 
 def test_ids_are_independent_of_parallelism_and_chaining(g):
-    def ids_by_name(parallelism=None, **configuration):
+    def job_ids(parallelism=None, **configuration):
         ends = g.step("b", g.step("a", g.source("in")), parallelism=parallelism)
         graph = g.graph(g.sink("out", g.keyed("Sum", ends)), **configuration)
         return ids_by_name(graph)
 
-    ids = ids_by_name()
+    ids = job_ids()
     assert len(set(ids.values())) == 5
-    assert ids_by_name(parallelism=3) == ids, "b is not chained to another operator"
-    assert ids_by_name(pipeline_operator__chaining="false") == ids
-    assert ids_by_name(parallelism_default="2") == ids
+    assert job_ids(parallelism=3) == ids, "b is not chained to another operator"
+    assert job_ids(pipeline_operator__chaining="false") == ids
+    assert job_ids(parallelism_default="2") == ids
 
 
 def test_generated_operator_ids_are_determined_by_the_graph_structure(g):
-    def ids_by_name(*steps):
+    def job_ids(*steps):
         end = g.source("in")
         for name in steps:
             end = g.step(name, end)
         return ids_by_name(g.graph(g.sink("out", end)))
 
-    assert ids_by_name("a", "b") == ids_by_name("a", "b")
-    assert ids_by_name("a", "b")["Sink: out"] != ids_by_name("a")["Sink: out"]
+    assert job_ids("a", "b") == job_ids("a", "b")
+    assert job_ids("a", "b")["Sink: out"] != job_ids("a")["Sink: out"]
 
 
 def test_uid_determines_the_id_regardless_of_the_graph(g):

@@ -90,7 +90,7 @@ def test_benchmark_prints_its_measurements(tmp_path: Path) -> None:
     process = _run_benchmark(tmp_path, "--only=q10")
 
     assert process.returncode == 0, process.stdout + process.stderr
-    assert "1 run per case, 1 of 1 results verified" in process.stdout
+    assert "1 round per case, 1 of 1 results verified" in process.stdout
 
 
 def test_query_file_is_split_and_its_variables_are_resolved(events: Events, tmp_path: Path) -> None:
@@ -123,7 +123,7 @@ def test_benchmark_runs_and_checks_the_files_of_a_query_directory(tmp_path: Path
 
     assert process.returncode == 1
     assert "q0 on flowyarn: done" in process.stdout
-    assert "1 run per case, 1 of 2 results verified" in process.stdout
+    assert "1 round per case, 1 of 2 results verified" in process.stdout
     assert "missing rows" in process.stdout.partition("FAILED: sql-flat, q1: wrong")[2]
 
 

@@ -174,7 +174,7 @@ class JobInformation(_message.Message):
     def __init__(self, job_id: _Optional[str] = ..., name: _Optional[str] = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[_job_graph_pb2.Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[_job_graph_pb2.CachedFile, _Mapping]]] = ..., batch: bool = ..., blobs: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Failure(_message.Message):
-    __slots__ = ("error_class", "message", "traceback", "task", "location", "detail", "hint", "suppresses_restarts", "persists")
+    __slots__ = ("error_class", "message", "traceback", "task", "location", "detail", "hint", "suppresses_restarts", "persists", "peer")
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     TRACEBACK_FIELD_NUMBER: _ClassVar[int]
@@ -184,6 +184,7 @@ class Failure(_message.Message):
     HINT_FIELD_NUMBER: _ClassVar[int]
     SUPPRESSES_RESTARTS_FIELD_NUMBER: _ClassVar[int]
     PERSISTS_FIELD_NUMBER: _ClassVar[int]
+    PEER_FIELD_NUMBER: _ClassVar[int]
     error_class: str
     message: str
     traceback: str
@@ -193,7 +194,8 @@ class Failure(_message.Message):
     hint: str
     suppresses_restarts: bool
     persists: bool
-    def __init__(self, error_class: _Optional[str] = ..., message: _Optional[str] = ..., traceback: _Optional[str] = ..., task: _Optional[str] = ..., location: _Optional[str] = ..., detail: _Optional[str] = ..., hint: _Optional[str] = ..., suppresses_restarts: bool = ..., persists: bool = ...) -> None: ...
+    peer: str
+    def __init__(self, error_class: _Optional[str] = ..., message: _Optional[str] = ..., traceback: _Optional[str] = ..., task: _Optional[str] = ..., location: _Optional[str] = ..., detail: _Optional[str] = ..., hint: _Optional[str] = ..., suppresses_restarts: bool = ..., persists: bool = ..., peer: _Optional[str] = ...) -> None: ...
 
 class FailureRecord(_message.Message):
     __slots__ = ("failure", "at_ms", "task", "resource_id", "host", "attempt")

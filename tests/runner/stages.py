@@ -22,6 +22,7 @@ SUITES = {
     "external": "Kafka, databases, Hive, search servers, a browser",
     "kafka-gssapi": "Kafka with Kerberos",
     "hadoop": "HDFS and YARN, with and without Kerberos",
+    "network": "network faults between hosts made from namespaces; needs root",
     "plugins": "the packages in plugins/",
     "oldest-python": "unit tests on this machine's oldest supported Python",
     "extended": "more cases, server versions, clients and faults; required before a release",
@@ -91,6 +92,7 @@ def stages() -> list[Stage]:
             ["tests/integration/connectors/test_kafka_kerberos.py"],
             set_up=_kafka_client_with_gssapi,
         ),
+        Stage("network", ["network", "extended"], ["tests/network"], waiting),
         *map(_plugin_stage, plugins),
         Stage(
             "oldest-python",

@@ -28,6 +28,8 @@ def suite_of(item: pytest.Item) -> str:
         return "hadoop"
     if item.path.is_relative_to(_TESTS / "kubernetes"):
         return "kubernetes"
+    if item.path.is_relative_to(_TESTS / "network"):
+        return "network"
     if item.get_closest_marker("kafka_gssapi"):
         return "kafka-gssapi"
     if item.get_closest_marker("external") or servers_of(item):

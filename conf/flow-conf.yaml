@@ -14,7 +14,8 @@ jobmanager.rpc.port: 6123
 jobmanager.bind-host: 127.0.0.1
 taskmanager.bind-host: 127.0.0.1
 
-# Host name at which other TaskManagers reach this TaskManager. Detected automatically by default.
+# Host at which other TaskManagers reach this TaskManager. The default is the IP address with which
+# it reaches the JobManager.
 # taskmanager.host: worker-1
 
 # Directory in which the JobManager stores its jobs, so that the next JobManager can recover them.

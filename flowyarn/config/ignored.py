@@ -88,7 +88,6 @@ EXCEPTIONS: Final = (
     "pekko.ssl.enabled",
     "state.backend.rocksdb.options-factory",
     "table.optimizer.non-deterministic-update.strategy",
-    "taskmanager.network.bind-policy",
 )
 
 #: The JVM arguments that change results or configure security, unlike `-Xmx` or `--add-opens`.

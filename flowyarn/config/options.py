@@ -831,8 +831,14 @@ TASK_SLOTS: ConfigOption[int] = _option(
 )
 TASKMANAGER_HOST: ConfigOption[str | None] = _option(
     "taskmanager.host", _STRING, None,
-    description="Host that other TaskManagers use to connect to this TaskManager. Detected "
-    "automatically by default.",
+    description="Host that other TaskManagers use to connect to this TaskManager. By default, "
+    "`taskmanager.network.bind-policy` selects it.",
+)
+TASKMANAGER_BIND_POLICY: ConfigOption[str] = _option(
+    "taskmanager.network.bind-policy", _STRING, "ip", choices=("ip", "name"),
+    description="Address that a TaskManager advertises if `taskmanager.host` is not set. `ip` is "
+    "the IP address with which it reaches the JobManager. `name` is the host name of that address, "
+    "which all other TaskManagers must be able to resolve.",
 )
 TASKMANAGER_BIND_HOST: ConfigOption[str] = _option(
     "taskmanager.bind-host", _STRING, "127.0.0.1",

@@ -29,3 +29,13 @@ def is_address(host: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+def is_wildcard(host: str) -> bool:
+    """Return whether a bind address selects all network interfaces."""
+    return host.strip("[]") in ("0.0.0.0", "::", "")
+
+
+def host_and_port(host: str, port: int) -> str:
+    """Return `host:port`, with brackets around an IPv6 address."""
+    return f"[{host.strip('[]')}]:{port}" if ":" in host else f"{host}:{port}"

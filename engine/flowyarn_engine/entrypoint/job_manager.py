@@ -30,7 +30,7 @@ from flowyarn.errors import (
     FlowyarnError,
     OutputError,
 )
-from flowyarn.system.addresses import is_loopback
+from flowyarn.system.addresses import host_and_port, is_loopback
 from flowyarn.system.clock import SystemClock
 from flowyarn.system.run_directory import ADDRESS_FILES, socket_path
 from flowyarn.system.text import printable
@@ -339,7 +339,7 @@ async def _serve(
         )
         servers = rest_servers(app, configuration, secret, listeners, sockets, owners)
         serving = [item.start() for item in servers.both]
-        rpc = f"{advertised_host(configuration, options.JOBMANAGER_ADDRESS)}:{port}"
+        rpc = host_and_port(advertised_host(configuration, options.JOBMANAGER_ADDRESS), port)
         logger.info(
             "JobManager is up version=%s epoch=%s rpc=%s rest=%s",
             __version__,

@@ -17,7 +17,7 @@ from starlette.types import ASGIApp
 from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.system.addresses import is_loopback
+from flowyarn.system.addresses import host_and_port, is_loopback
 from flowyarn.system.run_directory import socket_path, web_ui_access_file
 from flowyarn_engine.entrypoint.encryption import rest_encryption
 from flowyarn_engine.entrypoint.listening import unix_socket
@@ -84,7 +84,7 @@ def advertised_url(
     bind_address = configuration.get(options.REST_BIND_ADDRESS)
     scheme = "https" if rest_encryption(configuration, secret, bind_address) else "http"
     host = advertised_host(configuration, options.REST_ADDRESS)
-    return f"{scheme}://{host}:{listeners[0].getsockname()[1]}"
+    return f"{scheme}://{host_and_port(host, listeners[0].getsockname()[1])}"
 
 
 def advertised_host(configuration: Configuration, option: ConfigOption[str | None]) -> str:

@@ -13,13 +13,13 @@ import os
 import secrets
 import socket
 import sys
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.errors import ClusterError
-from flowyarn.system.addresses import is_loopback
+from flowyarn.errors import ClusterError, ClusterUnreachableError
+from flowyarn.system.addresses import host_and_port, is_loopback
 from flowyarn.system.run_directory import socket_path
 from flowyarn.version import __version__
 from flowyarn_engine.entrypoint.encryption import ANYWHERE, internal_certificates
@@ -32,6 +32,15 @@ from flowyarn_engine.entrypoint.process import (
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc import grpc_link
 from flowyarn_engine.rpc.auth import read_or_create_secret
+from flowyarn_engine.rpc.routes import (
+    JOB_MANAGER_HOST,
+    JOB_MANAGER_IP_VARIABLE,
+    LOOPBACK,
+    DataHosts,
+    Route,
+    data_hosts,
+    find_route,
+)
 from flowyarn_engine.rpc.versions import PROTOCOL_VERSION, PYTHON_VERSION
 from flowyarn_engine.rpc.zookeeper import find_leader, is_elected
 from flowyarn_engine.taskmanager.diagnostics.output import tagged, to_stderr, to_stdout
@@ -53,6 +62,7 @@ async def serve(
     *,
     near: bool | None = None,
     is_alone: bool = False,
+    host_name: str = "",
 ) -> None:
     """Run a TaskManager until `stop` is set or its JobManager shuts it down.
 
@@ -62,6 +72,7 @@ async def serve(
         near: Whether the JobManager is local and can be reached through its Unix socket. If None, a
             JobManager with a loopback address is considered local.
         is_alone: Whether this process is isolated from other users. See `make_tmp_dir`.
+        host_name: The name of the YARN or Kubernetes node, for messages.
 
     Raises:
         ClusterError: If the JobManager rejects the TaskManager or cannot be reached in time.
@@ -69,16 +80,9 @@ async def serve(
         ConfigurationError: If the temporary directory is not writable.
     """
     secret = read_or_create_secret(secret_file(configuration))
-    address = _job_manager(configuration)
-    job_manager_label = f"{address[0]}:{address[1]}"
-    if near is None and is_elected(configuration):
-        job_manager_label = "chosen by ZooKeeper"
-        connect = partial(_connect_to_leader, configuration, secret)
-    else:
-        near = is_loopback(address[0]) if near is None else near
-        connect = partial(_connect, configuration, secret, address, near)
     bind_host = configuration.get(options.TASKMANAGER_BIND_HOST)
-    info = _info(configuration)
+    info = _info(configuration, host_name)
+    connector = _Connector(configuration, secret, info.host, near)
     settings = TaskManagerSettings.of(configuration, info.slots)
     settings.make_tmp_dir(is_alone=is_alone)
     launcher = ProcessLauncher(sys.executable, _sinks, settings.tmp_dir)
@@ -86,10 +90,10 @@ async def serve(
     executor = TaskExecutor(
         info,
         settings,
-        connect,
+        connector.connect,
         launcher,
         secret=secret,
-        bind_host=bind_host,
+        hosts=lambda: connector.hosts,
         certificates=internal_certificates(configuration, secret, bind_host),
     )
     logger.info(
@@ -97,7 +101,9 @@ async def serve(
         __version__,
         executor.info.resource_id,
         executor.info.slots,
-        job_manager_label,
+        "chosen by ZooKeeper"
+        if connector.finds_leader
+        else host_and_port(*_job_manager(configuration)),
     )
     serving = asyncio.ensure_future(executor.run())
     stopping = asyncio.ensure_future(stop.wait())
@@ -114,16 +120,16 @@ async def serve(
 
 
 def requested_by_job_manager(
-    configuration: Configuration, *, host: str, directory: Path, secret: Path
+    configuration: Configuration, *, directory: Path, secret: Path, host: str = ""
 ) -> Configuration:
     """Return the configuration for a TaskManager that a JobManager started on YARN or Kubernetes.
 
     Args:
         configuration: The cluster's options. The environment variables FLOW_JOBMANAGER and
             FLOW_TM_ID, which the JobManager sets, take precedence.
-        host: The host name or address at which other processes reach this process.
         directory: The directory for temporary files, unless one is configured.
         secret: The file that contains the cluster secret.
+        host: The address at which other processes reach this process, or "" to detect it.
 
     Raises:
         ClusterError: If this process was not requested by a JobManager.
@@ -139,9 +145,10 @@ def requested_by_job_manager(
         options.JOBMANAGER_ADDRESS.key: job_manager,
         options.JOBMANAGER_PORT.key: port,
         options.TASKMANAGER_ID.key: worker_id,
-        options.TASKMANAGER_HOST.key: host,
         options.SECRET_FILE.key: str(secret),
     }
+    if host:
+        overrides[options.TASKMANAGER_HOST.key] = host
     if not configuration.contains(options.TASKMANAGER_BIND_HOST):
         overrides[options.TASKMANAGER_BIND_HOST.key] = ANYWHERE
     if not configuration.contains(options.TMP_DIRS):
@@ -155,24 +162,84 @@ def _job_manager(configuration: Configuration) -> tuple[str, int]:
     return host, configuration.get(options.JOBMANAGER_PORT)
 
 
-async def _connect_to_leader(
-    configuration: Configuration, secret: bytes
-) -> grpc_link.GrpcJobManagerLink:
-    """Connect to the leading JobManager, as recorded in ZooKeeper."""
-    leader = await asyncio.to_thread(find_leader, configuration)
-    host, _, port = leader.rpc.rpartition(":")
-    return await _connect(configuration, secret, (host, int(port)), is_loopback(host))
+class _Connector:
+    """Connects to the JobManager, and selects the hosts for data connections each time.
+
+    The JobManager's name may not resolve yet when a TaskManager starts, and a new leader may be on
+    another network.
+    """
+
+    def __init__(
+        self, configuration: Configuration, secret: bytes, host_name: str, near: bool | None
+    ) -> None:
+        self.hosts = DataHosts()
+        self._configuration = configuration
+        self._secret = secret
+        self._host_name = host_name
+        self._near = near
+        self.finds_leader = near is None and is_elected(configuration)
+
+    async def connect(self) -> grpc_link.GrpcJobManagerLink:
+        """Connect to the JobManager, through its Unix socket if it is local and TLS is off."""
+        configuration = self._configuration
+        host, port = await asyncio.to_thread(self._address)
+        near = is_loopback(host) if self._near is None else self._near
+        certificates = internal_certificates(
+            configuration, self._secret, "localhost" if near else ANYWHERE
+        )
+        if certificates is None and near:
+            address, route = f"unix:{socket_path('rpc', port, make=False)}", LOOPBACK
+        else:
+            host, route = await asyncio.to_thread(self._route, host, port)
+            address = host_and_port(host, port)
+        hosts = await asyncio.to_thread(data_hosts, configuration, self._host_name, route)
+        try:
+            link = await grpc_link.connect(address, self._secret, certificates)
+        except ClusterUnreachableError as error:
+            raise self._unreachable(
+                address, f"from {route.local}: {error.detail or error.message}"
+            ) from error
+        if hosts != self.hosts:
+            _log_hosts(hosts, route)
+        self.hosts = hosts
+        return link
+
+    def _address(self) -> tuple[str, int]:
+        if not self.finds_leader:
+            return _job_manager(self._configuration)
+        host, _, port = find_leader(self._configuration).rpc.rpartition(":")
+        return host, int(port)
+
+    def _route(self, host: str, port: int) -> tuple[str, Route]:
+        """Return the JobManager's host, or else its fallback address, and the route to it."""
+        try:
+            return host, find_route(host, port)
+        except OSError as error:
+            if fallback := os.environ.get(JOB_MANAGER_IP_VARIABLE):
+                with suppress(OSError):
+                    return fallback, find_route(fallback, port)
+            raise self._unreachable(host_and_port(host, port), str(error)) from error
+
+    def _unreachable(self, address: str, detail: str) -> ClusterUnreachableError:
+        return ClusterUnreachableError(
+            f"the JobManager at {address} cannot be reached from {self._host_name}",
+            detail=detail,
+            hint="check that the cluster is running, that jobmanager.rpc.address and "
+            "jobmanager.rpc.port are correct, and that no firewall blocks the port",
+        )
 
 
-async def _connect(
-    configuration: Configuration, secret: bytes, address: tuple[str, int], near: bool
-) -> grpc_link.GrpcJobManagerLink:
-    """Connect to a JobManager, through its Unix socket if it is local and TLS is off."""
-    host, port = address
-    certificates = internal_certificates(configuration, secret, "localhost" if near else ANYWHERE)
-    if certificates is None and near:
-        return await grpc_link.connect(f"unix:{socket_path('rpc', port, make=False)}", secret)
-    return await grpc_link.connect(f"{host}:{port}", secret, certificates)
+def _log_hosts(hosts: DataHosts, route: Route) -> None:
+    if is_loopback(hosts.bind) and not is_loopback(route.local):
+        logger.warning(
+            "Slots listen on %s, so TaskManagers on other machines cannot connect to them; set "
+            "taskmanager.bind-host to 0.0.0.0",
+            hosts.bind,
+        )
+    elif hosts.advertised == JOB_MANAGER_HOST:
+        logger.info("Other TaskManagers connect to this one at the JobManager's address")
+    else:
+        logger.info("Other TaskManagers connect to this one at %s", hosts.advertised or hosts.bind)
 
 
 async def _announce_when_ready(executor: TaskExecutor) -> None:
@@ -183,8 +250,8 @@ async def _announce_when_ready(executor: TaskExecutor) -> None:
     announce_ready()
 
 
-def _info(configuration: Configuration) -> pb.TaskManagerInfo:
-    host = configuration.get(options.TASKMANAGER_HOST) or _own_host(configuration)
+def _info(configuration: Configuration, host_name: str = "") -> pb.TaskManagerInfo:
+    host = host_name or configuration.get(options.TASKMANAGER_HOST) or _own_host(configuration)
     log = log_file(configuration, "taskmanager")
     configured_id = configuration.get(options.TASKMANAGER_ID)
     return pb.TaskManagerInfo(
@@ -204,7 +271,7 @@ def _info(configuration: Configuration) -> pb.TaskManagerInfo:
 
 
 def _own_host(configuration: Configuration) -> str:
-    """Return the advertised host name, which is "localhost" when bound to loopback."""
+    """Return the name of this machine, which is "localhost" when bound to loopback."""
     if is_loopback(configuration.get(options.TASKMANAGER_BIND_HOST)):
         return "localhost"
     return socket.gethostname()

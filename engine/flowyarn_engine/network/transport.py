@@ -487,10 +487,13 @@ class _Opening:
 
 
 def _first_free(host: str, ports: Sequence[int]) -> socket.socket:
+    create = partial(
+        socket.create_server, family=_family(host), backlog=_BACKLOG, dualstack_ipv6=host == "::"
+    )
     for port in ports[:-1]:
         with suppress(OSError):
-            return socket.create_server((host, port), family=_family(host), backlog=_BACKLOG)
-    return socket.create_server((host, ports[-1]), family=_family(host), backlog=_BACKLOG)
+            return create((host, port))
+    return create((host, ports[-1]))
 
 
 def _family(host: str) -> socket.AddressFamily:

@@ -33,6 +33,7 @@ from flowyarn.errors import (
     ClusterUnreachableError,
     FlowyarnError,
 )
+from flowyarn.system.addresses import host_and_port
 from flowyarn.version import __version__
 from flowyarn_engine.rpc import auth
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -142,13 +143,13 @@ class ControlServer:
         """
         try:
             if certificates is None:
-                return self._server.add_insecure_port(f"{host}:{port}")
+                return self._server.add_insecure_port(host_and_port(host, port))
             credentials = grpc.ssl_server_credentials(
                 [(certificates.key, certificates.certificate)],
                 root_certificates=certificates.authority,
                 require_client_auth=True,
             )
-            return self._server.add_secure_port(f"{host}:{port}", credentials)
+            return self._server.add_secure_port(host_and_port(host, port), credentials)
         except RuntimeError as error:
             raise port_in_use(host, port) from error
 

@@ -26,3 +26,14 @@ def unpack(message: pb.SlotAddresses) -> dict[SlotName, pb.DataAddress]:
     """Decode the slot addresses in a message created by `pack`."""
     located = pb.LocatedSlots.FromString(zlib.decompress(message.slots))
     return {(slot.group, slot.index): slot.address for slot in located.slots}
+
+
+def replace_host(message: pb.SlotAddresses, old: str, new: str) -> pb.SlotAddresses:
+    """Return the addresses with the host `new` in place of `old`."""
+    if not message.slots or old.encode() not in zlib.decompress(message.slots):
+        return message
+    addresses = unpack(message)
+    for address in addresses.values():
+        if address.host == old:
+            address.host = new
+    return pack(message.job_id, addresses.items())

@@ -18,8 +18,11 @@ from typing import Final
 from msgspec import Struct, field
 
 from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.system.addresses import is_wildcard
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
+from flowyarn_engine.rpc.routes import JOB_MANAGER_HOST, DataHosts
+from flowyarn_engine.rpc.slot_addresses import replace_host
 from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 
 #: The interval at which cancellation is resent to a task that is still running, because user code
@@ -42,6 +45,7 @@ class Connected(Struct, frozen=True):
     """An event indicating that this TaskManager connected to the leader of `epoch`."""
 
     epoch: str
+    hosts: DataHosts = DataHosts()
 
 
 class Received(Struct, frozen=True):
@@ -186,6 +190,7 @@ class TaskSlotTable:
         self._grace_ms = grace_ms
         self._killable = killable
         self._epoch = ""
+        self._hosts = DataHosts()
         self._releasing = False
         self._processes = 0
         self._statistics_due_ms = 0
@@ -195,7 +200,7 @@ class TaskSlotTable:
         """Process an event and return the commands that the caller must execute in order."""
         match event:
             case Connected():
-                self._epoch = event.epoch
+                self._epoch, self._hosts = event.epoch, event.hosts
                 self._send_to_job_manager(pb.ToJobManager(register=pb.Register(info=self._info)))
             case Received():
                 if event.message.epoch == self._epoch:
@@ -242,7 +247,10 @@ class TaskSlotTable:
                             slot.cancelling.setdefault(attempt_id, at_ms + self._grace_ms)
                     self._enforce_cancellation(slot, at_ms)
             case "slot_addresses":
-                addresses = pb.ToSlot(slot_addresses=message.slot_addresses)
+                located = replace_host(
+                    message.slot_addresses, JOB_MANAGER_HOST, self._hosts.job_manager
+                )
+                addresses = pb.ToSlot(slot_addresses=located)
                 for slot in map(self._active, self.slots):
                     if slot is not None and slot.job_id == message.slot_addresses.job_id:
                         self._to_process(slot, addresses)
@@ -369,7 +377,9 @@ class TaskSlotTable:
 
     def _offer(self, slot: TaskSlot, ready: pb.SlotReady) -> None:
         slot.state = TaskSlotState.ACTIVE
-        if ready.address.host in ("0.0.0.0", "::", ""):
+        if self._hosts.advertised:
+            ready.address.host = self._hosts.advertised
+        elif is_wildcard(ready.address.host):
             ready.address.host = self._info.host
         offer = pb.SlotOffer(
             allocation_id=slot.allocation_id,

@@ -25,6 +25,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
 from flowyarn_engine.rpc.link import JobManagerLink
+from flowyarn_engine.rpc.routes import DataHosts
 from flowyarn_engine.rpc.timers import Timers
 from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
@@ -60,7 +61,7 @@ class TaskExecutor:
         secret: The shared secret that authenticates data connections between slots.
         certificates: The TLS certificates for data connections to other machines, or None to
             disable encryption.
-        bind_host: The host on which slots listen for data connections.
+        hosts: Returns the hosts for data connections, which depend on the latest JobManager.
     """
 
     def __init__(
@@ -72,7 +73,7 @@ class TaskExecutor:
         *,
         secret: bytes = b"",
         certificates: Certificates | None = None,
-        bind_host: str = "127.0.0.1",
+        hosts: Callable[[], DataHosts] = DataHosts,
     ) -> None:
         self.info = info
         self._settings = settings
@@ -80,7 +81,7 @@ class TaskExecutor:
         self._launcher = launcher
         self._secret = secret
         self._certificates = certificates
-        self._bind_host = bind_host
+        self._hosts = hosts
         grace_ms = int(settings.cancellation_grace_s * 1000)
         self._core = slots.TaskSlotTable(info, grace_ms, killable=not launcher.in_process)
         self._link: JobManagerLink | None = None
@@ -119,7 +120,7 @@ class TaskExecutor:
         self._spawn(self._watch_gil())
         while self._closed is None:
             self._link = await self._connect_with_retries()
-            self._post(slots.Connected(self._link.epoch))
+            self._post(slots.Connected(self._link.epoch, self._hosts()))
             async for message in self._link:
                 if self._received(message):
                     return
@@ -251,7 +252,7 @@ class TaskExecutor:
             task_manager=self.info.resource_id,
             job=command.job,
             secret=self._secret,
-            bind_host=self._bind_host,
+            bind_host=self._hosts().bind,
             epoch=self._link.epoch,
             data_ports=self._settings.ports_of_slot(command.index),
             certificates=vars(self._certificates) if self._certificates else None,

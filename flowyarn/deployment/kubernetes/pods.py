@@ -263,6 +263,7 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
         *secret_variables,
         field("FLOW_POD_NAME", "metadata.name"),
         field("FLOW_POD_IP", "status.podIP"),
+        field("FLOW_NODE_NAME", "spec.nodeName"),
         {"name": "FLOW_LOG_FILE", "value": f"{WORK_DIRECTORY}/log/{role.name}.log"},
         {"name": "HADOOP_CONF_DIR", "value": CONFIGURATION_DIRECTORY},
         {"name": "PYTHONUNBUFFERED", "value": "1"},

@@ -43,6 +43,7 @@ from flowyarn.kubernetes.layout import (
     selector_of,
 )
 from flowyarn.kubernetes.pods import is_ready
+from flowyarn.system.addresses import host_and_port
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.entrypoint import job_manager as entry
 from flowyarn_engine.entrypoint.encryption import ANYWHERE
@@ -134,7 +135,7 @@ class _Cluster:
         driver = KubernetesDriver(
             self.api,
             json.loads((self._pod.configuration / TASK_MANAGER_FILE).read_text()),
-            environ={"FLOW_JOBMANAGER": f"{self._pod.ip}:{RPC_PORT}"},
+            environ={"FLOW_JOBMANAGER": host_and_port(self._pod.ip, RPC_PORT)},
             owner=self._owner,
             selector=self._selector,
         )

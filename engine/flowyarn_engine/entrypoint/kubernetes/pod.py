@@ -22,12 +22,14 @@ class KubernetesPod:
         ip: The IP address at which other pods reach this pod.
         configuration: The directory where the cluster's Secret is mounted.
         directory: The writable working directory.
+        node: The name of the node that runs the pod.
     """
 
     name: str
     ip: str
     configuration: Path = Path(CONFIGURATION_DIRECTORY)
     directory: Path = Path(WORK_DIRECTORY)
+    node: str = ""
 
     @staticmethod
     def current(environ: Mapping[str, str] = os.environ) -> KubernetesPod:
@@ -37,7 +39,11 @@ class KubernetesPod:
             ClusterError: If this process does not run in a flowyarn pod.
         """
         try:
-            return KubernetesPod(environ["FLOW_POD_NAME"], environ["FLOW_POD_IP"])
+            return KubernetesPod(
+                environ["FLOW_POD_NAME"],
+                environ["FLOW_POD_IP"],
+                node=environ.get("FLOW_NODE_NAME", ""),
+            )
         except KeyError as error:
             raise ClusterError(
                 "this process must be started by Kubernetes",

@@ -21,7 +21,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     pod_configuration = task_manager.requested_by_job_manager(
         configuration, host=pod.ip, directory=pod.directory, secret=pod.copy_secret()
     )
-    await task_manager.serve(pod_configuration, stop, near=False, is_alone=True)
+    await task_manager.serve(pod_configuration, stop, near=False, is_alone=True, host_name=pod.node)
 
 
 def main() -> int:

@@ -32,7 +32,7 @@ class YarnContainer:
 
     Attributes:
         id: The container ID, such as "container_e17_1795475648968_0001_02_000003".
-        host: The node's host name, at which other processes reach this process.
+        host: The node's host name, as registered with YARN.
         user: The user who submitted the application.
         log_directory: The directory from which YARN serves and later aggregates logs.
         directory: This process's working directory, which YARN removes.

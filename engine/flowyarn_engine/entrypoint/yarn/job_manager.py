@@ -29,6 +29,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
@@ -42,6 +43,7 @@ from flowyarn.hadoop.application_directory import (
 from flowyarn.hadoop.archive_leases import renew_lease
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.job_records import JobRecords
+from flowyarn.system.addresses import is_loopback, is_wildcard
 from flowyarn.system.clock import SystemClock
 from flowyarn.system.run_directory import FAILED_CALLS_VARIABLE
 from flowyarn.version import __version__
@@ -83,6 +85,7 @@ from flowyarn_engine.rest.server import SKEIN_ROUTE, create_app, create_proxied_
 from flowyarn_engine.rpc.auth import read_secret, rest_token
 from flowyarn_engine.rpc.grpc_link import ControlServer
 from flowyarn_engine.rpc.link import Acceptor
+from flowyarn_engine.rpc.routes import JOB_MANAGER_IP_VARIABLE, find_route
 from flowyarn_engine.taskmanager.process.slot_launcher import ProcessLauncher
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.yarn.job_manager")
@@ -247,9 +250,10 @@ class _Attempt:
         survivors = await self._yarn.call(partial(self._yarn.survivors, has_previous_port))
         if survivors:
             logger.info("Adopting TaskManagers %s", ", ".join(survivors))
+        own_ip = await asyncio.to_thread(_own_ip, configuration, container)
         driver = YarnDriver(
             self._yarn,
-            {"FLOW_JOBMANAGER": rpc},
+            {"FLOW_JOBMANAGER": rpc, JOB_MANAGER_IP_VARIABLE: own_ip},
             memory_mib=self._specification.worker_memory_mib,
             application_id=container.application_id,
             resource_managers=yarn_rest.resource_managers(),
@@ -493,6 +497,20 @@ class _Attempt:
         if (failed_calls := await asyncio.to_thread(archive_of, job.id)) is not None:
             await asyncio.to_thread(directory.write_failed_calls, job.id, failed_calls)
         await asyncio.to_thread(directory.write_result, result)
+
+
+def _own_ip(configuration: Configuration, container: YarnContainer) -> str:
+    """Return this node's IP address for nodes that cannot resolve its name, or "" if unknown."""
+    bind_host = configuration.get(options.JOBMANAGER_BIND_HOST)
+    servers = [(container.host if is_wildcard(bind_host) else bind_host, 1)]
+    # The node's own name may resolve to a loopback address, such as 127.0.1.1 on Debian.
+    for url in map(urlsplit, yarn_rest.resource_managers()):
+        servers.append((url.hostname or "", url.port or 1))
+    for host, port in servers:
+        with suppress(OSError):
+            if not is_loopback(address := find_route(host, port).local):
+                return address
+    return ""
 
 
 def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:

@@ -19,8 +19,9 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     If the connection to the JobManager is lost, the TaskManager tries to reconnect. It stops if it
     cannot reconnect within the registration timeout.
     """
-    container_configuration = in_container(configuration, YarnContainer.current())
-    await task_manager.serve(container_configuration, stop, near=False)
+    container = YarnContainer.current()
+    container_configuration = in_container(configuration, container)
+    await task_manager.serve(container_configuration, stop, near=False, host_name=container.host)
 
 
 def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:
@@ -31,7 +32,6 @@ def in_container(configuration: Configuration, container: YarnContainer) -> Conf
     """
     return task_manager.requested_by_job_manager(
         configuration,
-        host=container.host,
         directory=container.directory,
         secret=Path(SECRET_FILE).resolve(),
     )

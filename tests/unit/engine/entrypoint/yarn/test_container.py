@@ -57,7 +57,7 @@ def test_task_manager_is_configured_from_container_environment(
     assert configuration.get(options.JOBMANAGER_ADDRESS) == "master"
     assert configuration.get(options.JOBMANAGER_PORT) == 40000
     assert configuration.get(options.TASKMANAGER_ID) == "taskmanager-1-2"
-    assert configuration.get(options.TASKMANAGER_HOST) == "node7"
+    assert configuration.get(options.TASKMANAGER_HOST) is None
     assert configuration.get(options.TASKMANAGER_BIND_HOST) == "10.0.0.1"
     assert configuration.get(options.TIME_SLICE).to_millis() == 5
     assert configuration.get(options.TMP_DIRS) == "/local/container"

@@ -39,7 +39,8 @@ parallelism.default: 1
 # Maximum time that a record waits for its batch to fill while its task is busy.
 # execution.buffer-timeout.interval: 100 ms
 
-# Maximum time that a job waits for free slots before it fails.
+# Maximum time that a job waits for free slots before it fails. A streaming job that has already
+# run then restarts according to its restart strategy.
 # slot.request.timeout: 5 min
 
 # ---- REST and web UI ------------------------------------------------------------------------

@@ -786,8 +786,9 @@ _section = "Resource manager"
 
 SLOT_REQUEST_TIMEOUT: ConfigOption[Duration] = _option(
     "slot.request.timeout", _DURATION, _min(5),
-    description="Time that a job waits for slots before it fails. The job's setting overrides "
-    "the cluster's setting.",
+    description="Time that a job waits for slots before it fails. For a streaming job that has "
+    "already run, the restart strategy applies to this failure. The job's setting overrides the "
+    "cluster's setting.",
 )
 SLOTS_MIN: ConfigOption[int] = _option(
     "slotmanager.number-of-slots.min", _INTEGER, 0, minimum=0,

@@ -90,7 +90,7 @@ class FailoverWorld(World):
         elif job_id in self.storages:
             closing = close_storage(master.graph, end.status, end.retained)
             self.storages[job_id].use(closing)
-        recovered = jm.Recovered(master.restarts + 1, end)
+        recovered = jm.Recovered(master.restarts + 1, end, has_run=master.has_run)
         self.post(cp.SubmitJob(master.graph, self.now, recovered))
 
     def forget(self, job_id: str, collects: bool) -> None:

@@ -401,6 +401,12 @@ class Properties:
         if failure.error_class == "NoResourceError":
             require("free" in failure.message, "the failure omits the number of free slots")
             self.workers.slot_request_failed(job_id)
+            has_run = any(subtask[0] == job_id for subtask in self.latest)
+            unlimited = self.world.jobs[job_id].strategy_name == "exponential"
+            require(
+                master.graph.batch or job_id in self.exposed_jobs or not (has_run and unlimited),
+                f"job {job_id} has run, but gave up for lack of slots",
+            )
             return
         strategy = self.world.jobs[job_id].strategy_name
         refused = job_id in self.world.storages and self.world.storages[job_id].refused

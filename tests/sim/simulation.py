@@ -35,6 +35,8 @@ from tests.sim.workload import Job, random_jobs
 #: Faults occur only before this time. The cluster must then settle by END_MS.
 HEAL_MS = 30_000
 END_MS = 110_000
+#: The time at which a standalone cluster receives the slots that its jobs still lack.
+RESUPPLY_MS = 70_000
 SETTINGS = cp.Settings(
     heartbeat_interval_ms=1_000,
     heartbeat_timeout_ms=5_000,
@@ -194,6 +196,7 @@ class World:
             for at_ms, savepoint in job.desired_state:
                 self.later(at_ms, self.request_savepoint, job, savepoint)
         self.later(self.rng.randrange(1, 3_000), self.misfortune)
+        self.later(RESUPPLY_MS, self.resupply)
         # Simulated jobs are small, so half of the runs force the batched deployment that large jobs
         # use.
         at_once = self.rng.choice([1, job_slots.DEPLOYED_AT_ONCE])
@@ -211,6 +214,13 @@ class World:
         """Start a standalone TaskManager, unless the simulation has a resource framework."""
         slots = self.rng.randrange(1, 5)
         if self.framework is None:
+            self.managers.append(TaskManager(self, f"tm{len(self.managers)}", slots))
+
+    def resupply(self) -> None:
+        """Add a TaskManager for jobs that have run, which may otherwise wait indefinitely."""
+        masters = [master for master in self.plane.dispatcher.jobs() if master.has_run]
+        slots = sum(self.plane.resources.pending_slots(master.job_id) for master in masters)
+        if slots and self.framework is None:
             self.managers.append(TaskManager(self, f"tm{len(self.managers)}", slots))
 
     def start_worker(self, name: str) -> TaskManager:

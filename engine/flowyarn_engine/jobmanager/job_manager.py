@@ -505,6 +505,8 @@ class JobManager:
                 elif command.status is JobStatus.CREATED:
                     self._scaling.watch(command.job_id)
                 self._changed(command.job_id)
+            case cp.FirstDeployed() if self._persistence is not None:
+                self._persistence.deployed(command.job_id)
             case jm.JobEnded():
                 self._blobs.drop(command.job_id)
                 self.ends.ended(command.job_id)

@@ -115,7 +115,7 @@ class JobRecovery:
                 self._suspend(job, now_ms)
             else:
                 logger.info("resuming job of a previous JobManager job=%s", job.graph.job_id)
-                recovered = Recovered(job.restarts + 1, None, job.past, is_failure)
+                recovered = Recovered(job.restarts + 1, None, job.past, is_failure, job.has_run)
                 self._post(cp.SubmitJob(job.graph, now_ms, recovered))
         return archives
 

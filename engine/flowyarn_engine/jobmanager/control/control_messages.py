@@ -196,10 +196,17 @@ class ClientLost(Struct, frozen=True):
     job_id: str
 
 
+class FirstDeployed(Struct, frozen=True):
+    """A job has received all of its slots for the first time, and its tasks are being deployed."""
+
+    job_id: str
+
+
 Command = (
     Send
     | Disconnect
     | ClientLost
+    | FirstDeployed
     | StartTimer
     | StopTimer
     | TaskManagerLost

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
+from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
 from flowyarn_engine.checkpoint.coordinator import CHECKPOINT_TIMER
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
@@ -32,6 +33,7 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     Disconnect,
     Event,
     ExpectSlots,
+    FirstDeployed,
     Received,
     RequestSavepoint,
     Send,
@@ -77,6 +79,7 @@ __all__ = [
     "Disconnect",
     "Event",
     "ExpectSlots",
+    "FirstDeployed",
     "HEARTBEAT_TIMER",
     "Received",
     "Send",
@@ -407,7 +410,10 @@ class ControlPlane:
     def _to_job(self, job_id: str, event: jobs.JobEvent) -> None:
         master = self.dispatcher.job(job_id)
         if master is not None:
+            had_run = master.has_run
             self._inner += master.handle(event)
+            if master.has_run and not had_run:
+                self._out.append(FirstDeployed(job_id))
 
     def _to_resources(self, event: resources.ResourceEvent) -> None:
         self._slots_changed = True
@@ -467,7 +473,15 @@ class ControlPlane:
                 lost = jobs.SlotsLost(command.allocation_ids, command.reason, at_ms)
                 self._to_job(command.job_id, lost)
             case resources.FailRequests():
-                self._to_job(command.job_id, jobs.Fail(command.reason, at_ms))
+                timed_out = jobs.SlotsTimedOut(command.reason, at_ms, command.blocks_others)
+                self._to_job(command.job_id, timed_out)
+            case jobs.StatusChanged(status=JobStatus.RUNNING):
+                self._out.append(command)
+                # Requests stay pending across a restart, so that they keep their place in YARN's
+                # queue. Each run waits for them for a full timeout.
+                if self.resources.pending_slots(command.job_id):
+                    key = (resources.SLOT_REQUEST_TIMER, command.job_id)
+                    self._out.append(StartTimer(key, self.slot_request_timeout_ms(command.job_id)))
             case resources.TaskManagerIdle():
                 self._to_workers(working.WorkerIdle(command.resource_id))
             case resources.TaskManagerUsed():

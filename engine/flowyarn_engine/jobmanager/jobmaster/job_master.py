@@ -65,6 +65,7 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import (
     SlotArrived,
     SlotMessageReceived,
     SlotsLost,
+    SlotsTimedOut,
     Start,
     StatusChanged,
     StorageResult,
@@ -124,6 +125,7 @@ class JobMaster:
     Attributes:
         failures: The job's exception history and root cause.
         restarts: The number of restarts, including a pending restart.
+        has_run: Whether the job's tasks were ever deployed, by any JobManager.
         checkpoints: The job's checkpoints, or None if it does not use any.
         recovered: The recovery information from when this JobManager took over the job.
         findings: The problems found by the latest run of `JobHealthMonitor`.
@@ -150,6 +152,7 @@ class JobMaster:
         self.timestamps = {JobStatus.INITIALIZING: at_ms}
         self.failures = JobFailures(failures_max)
         self.restarts = 0
+        self.has_run = recovered is not None and recovered.has_run
         self.findings: tuple[Finding, ...] = ()
         self.dead_letter = 0
         self.trend = Trend()
@@ -169,6 +172,8 @@ class JobMaster:
         self._strategy = strategy
         self._repetition = RepeatedFailureDetector()
         self._restart_due = False
+        #: Whether the job is RESTARTING only because it lacks slots.
+        self._lacks_slots = False
         self._fails_without_checkpoint: pb.Failure | None = None
         #: The final status of a job that is terminating.
         self._ends_as = JobStatus.FAILED
@@ -211,8 +216,9 @@ class JobMaster:
             case Fail():
                 self._fail(record_of(event.reason, event.at_ms, None))
             case SlotArrived():
-                self._commands += self._slots.arrived(event)
-                self._deploy_when_ready(event.at_ms)
+                self._slot_arrived(event)
+            case SlotsTimedOut():
+                self._slots_timed_out(event)
             case SlotsLost():
                 self._slots_lost(event)
             case TaskReported():
@@ -356,6 +362,7 @@ class JobMaster:
     def _deploy_when_ready(self, at_ms: int, ready: bool = False) -> None:
         self._ready |= ready
         if self._ready and self._slots.complete:
+            self.has_run |= self.status is JobStatus.RUNNING
             self._commands += self._slots.deploy(at_ms)
             if self._slots.deploying:
                 self._commands.append(StartTimer((DEPLOYMENT_TIMER, self.job_id), 0))
@@ -430,6 +437,31 @@ class JobMaster:
         self._commands.append(JobEnded(self.job_id))
 
     # ------------------------------------------------------------------ tasks
+
+    def _slot_arrived(self, event: SlotArrived) -> None:
+        self._commands += self._slots.arrived(event)
+        self._deploy_when_ready(event.at_ms)
+        if self.status is JobStatus.RESTARTING and self._lacks_slots and self._slots.complete:
+            # The cause of the restart is gone, so the rest of the delay would only stall the job.
+            self._commands.append(StopTimer(self._restart_timer()))
+            self._restart_due = True
+            self._settle(event.at_ms)
+
+    def _slots_timed_out(self, event: SlotsTimedOut) -> None:
+        """Apply the restart strategy to a streaming job that has run, and fail any other job."""
+        if self.status is not JobStatus.RUNNING:
+            return  # a restart begins a new timeout
+        record = record_of(event.reason, event.at_ms, None)
+        if self.graph.batch or not self.has_run or self._rescaling.former is not None:
+            self._fail(record)  # rolls back a rescaling
+            return
+        self._respond_to_rescaling(event.reason.message)
+        subtasks = self.executions.subtasks()
+        self._failed(record, [s for s in subtasks if s.current.state is ExecutionState.SCHEDULED])
+        if self.status is JobStatus.RESTARTING:
+            self._lacks_slots = True
+            if event.blocks_others and self._region is None and self.executions.all_terminal():
+                self._commands += self._slots.release()
 
     def _slots_lost(self, event: SlotsLost) -> None:
         failed: list[ExecutionVertex] = []
@@ -561,7 +593,7 @@ class JobMaster:
     ) -> None:
         self.restarts += 1
         self.failures.restarts_for(record)
-        self._restart_due = False
+        self._restart_due = self._lacks_slots = False
         self._region = region
         if self.status is not JobStatus.RESTARTING:
             self._enter(JobStatus.RESTARTING, record.at_ms)

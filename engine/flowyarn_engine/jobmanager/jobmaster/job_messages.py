@@ -45,6 +45,18 @@ class Fail(Struct, frozen=True):
     at_ms: int
 
 
+class SlotsTimedOut(Struct, frozen=True):
+    """The job has waited `slot.request.timeout` for slots. Its requests remain pending.
+
+    Attributes:
+        blocks_others: Whether the job holds slots with which another waiting job could run.
+    """
+
+    reason: pb.Failure
+    at_ms: int
+    blocks_others: bool = False
+
+
 class SlotArrived(Struct, frozen=True):
     """The ResourceManager has offered a slot to the job."""
 
@@ -151,6 +163,7 @@ JobEvent = (
     | Fail
     | SlotArrived
     | SlotsLost
+    | SlotsTimedOut
     | TaskReported
     | SlotMessageReceived
     | CoordinatorNotification
@@ -318,9 +331,11 @@ class Recovered(Struct, frozen=True):
         is_failure: Whether the loss of the JobManager counts as a job failure. If true, the restart
             strategy decides whether a job without periodic checkpoints is rerun. If false, the
             strategy is not consulted.
+        has_run: Whether a previous JobManager deployed the job's tasks.
     """
 
     restarts: int
     end: JobEnd | None = None
     past: JobPast = NO_PAST
     is_failure: bool = False
+    has_run: bool = True

@@ -91,7 +91,7 @@ class JobSlots:
         return failed
 
     def release(self) -> list[JobCommand]:
-        """Release all slots after the job has terminated."""
+        """Release all slots and cancel all requests. Call this only while no task runs."""
         return self._handle_pool_commands(self._pool.handle(SlotsNotNeeded()))
 
     def _handle_pool_commands(self, commands: list[PoolCommand]) -> list[JobCommand]:

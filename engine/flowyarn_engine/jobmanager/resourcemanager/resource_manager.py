@@ -134,10 +134,15 @@ class SlotsGone(Struct, frozen=True):
 
 
 class FailRequests(Struct, frozen=True):
-    """Notify a job that its slot requests cannot be fulfilled."""
+    """Notify a job that its slot requests have timed out. They remain pending until released.
+
+    Attributes:
+        blocks_others: Whether the job holds slots with which another waiting job could run.
+    """
 
     job_id: str
     reason: pb.Failure
+    blocks_others: bool = False
 
 
 class TaskManagersRequired(Struct, frozen=True):
@@ -300,6 +305,10 @@ class ResourceManager:
         demand = sum(map(len, self._pending.values())) + sum(self._expected.values())
         return max(0, demand - self.free_slots()) if demand else 0
 
+    def pending_slots(self, job_id: str) -> int:
+        """Return the number of slots that a job has requested but that are not allocated yet."""
+        return len(self._pending.get(job_id, ()))
+
     def waiting_reason(self, job_id: str) -> str:
         """Describe a job's pending slot requests in one line, or return "" if there are none."""
         pending = self._pending.get(job_id)
@@ -452,7 +461,13 @@ class ResourceManager:
             "raise taskmanager.numberOfTaskSlots"
             + (", or free resources" if shortage_reason else ""),
         )
-        return [FailRequests(job_id, reason)]
+        # Jobs that lose a TaskManager keep their other slots, so they can block each other.
+        obtainable = self.free_slots() + self.slots_of(job_id)
+        blocks_others = any(
+            other != job_id and len(requests) <= obtainable and self.slots_of(other) > 0
+            for other, requests in self._pending.items()
+        )
+        return [FailRequests(job_id, reason, blocks_others)]
 
 
 def _counted(count: int, noun: str) -> str:

@@ -121,6 +121,10 @@ class JobPersistence:
         """Call `then` on the event loop, unless another JobManager has taken over."""
         self._submit(self._retry_until_done, self._store.verify_leadership, then)
 
+    def deployed(self, job_id: str) -> None:
+        """Persist that a job has run, so that no later JobManager treats it as a new job."""
+        self._submit(self._retry_until_done, lambda: self._store.deployed(job_id), lambda: None)
+
     def restarted(self, master: JobMaster) -> None:
         """Persist the current graph and failure history of a restarted job."""
         graph, restarts, failures = graph_pb.JobGraph(), master.restarts, master.failures

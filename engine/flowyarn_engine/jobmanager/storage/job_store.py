@@ -3,6 +3,7 @@
     <storageDir>/<cluster id>/leader-<epoch>/      one per cluster; its owner may modify the jobs
                               jobs/<job id>/graph-<n>   the job after n restarts
                                             blobs.zip
+                                            new         exists until the job is first deployed
                                             end         the final result, until the job is removed
 
 Fencing works as for checkpoints (checkpoint/store.py). A JobManager becomes the leader by renaming
@@ -45,6 +46,8 @@ _LEADER: Final = "leader-"
 _GRAPH: Final = "graph-"
 _BLOBS: Final = "blobs.zip"
 _END: Final = "end"
+#: Version 0.1 did not write this file, so the jobs that it stored count as having run.
+_NEW: Final = "new"
 #: The magic bytes at the start of a stored job's file. The file continues with the SHA-256 digest
 #: of the payload and then the payload itself, a serialized `PersistedJob`.
 _MAGIC: Final = b"flowyarn job 2\n"
@@ -62,6 +65,7 @@ class StoredJob(Struct, frozen=True):
         end: The final result, or None if the job must be resumed.
         past: The start time and failure history.
         archive: The REST responses archived at termination (archive.py), or "" if none were stored.
+        has_run: Whether the job's tasks were ever deployed.
     """
 
     graph: graph_pb.JobGraph
@@ -69,6 +73,7 @@ class StoredJob(Struct, frozen=True):
     end: JobEnd | None
     past: JobPast = NO_PAST
     archive: str = ""
+    has_run: bool = True
 
 
 class JobStore:
@@ -135,11 +140,16 @@ class JobStore:
         try:
             self._files.make_directory(partial)
             self._files.create(join(partial, _BLOBS), _zipped(blobs))
+            self._files.create(join(partial, _NEW), b"")
             self._files.create(join(partial, f"{_GRAPH}0"), _sealed(graph, JobPast(started_ms)))
             self._files.rename(partial, self._path(graph.job_id))
         except FlowyarnError:
             if not self._settled(partial, self._path(graph.job_id)):
                 raise
+
+    def deployed(self, job_id: str) -> None:
+        """Record that a job's tasks have been deployed. Idempotent."""
+        self._remove(self._path(job_id, _NEW))
 
     def restarted(self, graph: graph_pb.JobGraph, restarts: int, past: JobPast = NO_PAST) -> None:
         """Store the current version of a restarted job, whose parallelism may have changed.
@@ -241,7 +251,7 @@ class JobStore:
         end, archive = None, ""
         if _END in names:
             end, archive = _end(self._files.read(join(path, _END)), path)
-        return StoredJob(job.graph, restarts[-1], end, past, archive)
+        return StoredJob(job.graph, restarts[-1], end, past, archive, _NEW not in names)
 
     def read_blobs(self, job_id: str) -> dict[str, bytes]:
         """Return the blobs of a job that is being recovered, by SHA-256 digest.

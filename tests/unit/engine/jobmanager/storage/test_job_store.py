@@ -52,6 +52,24 @@ def test_job_store_reads_version_1_format(tmp_path: Path) -> None:
     assert (stored.graph, stored.past) == (graph("source"), NO_PAST)
 
 
+def test_next_leader_knows_whether_a_job_has_run(tmp_path: Path) -> None:
+    leader(tmp_path).keep(graph("source"), BLOBS)
+    second = leader(tmp_path)
+    second.restarted(graph("source"), 1)
+    assert not second.read(JOB).has_run, "a takeover is not a run"
+    second.deployed(JOB)
+    second.deployed(JOB)
+    assert leader(tmp_path).read(JOB).has_run
+
+
+def test_job_stored_by_version_0_1_counts_as_having_run(tmp_path: Path) -> None:
+    directory = tmp_path / "jobs" / JOB
+    directory.mkdir(parents=True)
+    data = graph("source").SerializeToString()
+    (directory / "graph-0").write_bytes(b"flowyarn job 1\n" + hashlib.sha256(data).digest() + data)
+    assert leader(tmp_path).read(JOB).has_run
+
+
 def test_job_result_is_retained_until_job_is_removed(tmp_path: Path) -> None:
     store = leader(tmp_path)
     store.keep(graph("source"), BLOBS)

@@ -52,14 +52,14 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
         hdfs |= web.hdfs(hdfs)
         yarn |= web.yarn(yarn, Authority(home))
         common["ssl-server.xml"] = web.server(Authority(home))
-    _write(home.configuration, {**common, "yarn-site.xml": yarn})
+    write_directory(home.configuration, {**common, "yarn-site.xml": yarn})
     if settings.ha:
         (home.configuration / "zoo.cfg").write_text(pairs.zookeeper(home, settings))
     for node in range(settings.nodes):
         values = {**yarn, **_node(home, settings, node)}
         if settings.https:
             values = web.with_https_addresses(values)
-        _write(node_configuration(home, node), {**common, "yarn-site.xml": values})
+        write_directory(node_configuration(home, node), {**common, "yarn-site.xml": values})
 
 
 def node_configuration(home: Home, node: int) -> Path:
@@ -169,7 +169,8 @@ def _node(home: Home, settings: Settings, node: int) -> dict[str, object]:
     }
 
 
-def _write(directory: Path, files: Mapping[str, Mapping[str, object]]) -> None:
+def write_directory(directory: Path, files: Mapping[str, Mapping[str, object]]) -> None:
+    """Write a configuration directory. `files` maps the names of XML files to their properties."""
     # The NameNode and the DataNode look for these on the class path, and the jars lack them.
     for server in ("hdfs", "datanode"):
         (directory / "webapps" / server).mkdir(parents=True, exist_ok=True)

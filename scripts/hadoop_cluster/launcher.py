@@ -16,11 +16,10 @@ from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
 from hadoop_cluster.isolation import View, isolation_error
 from hadoop_cluster.kerberos import USER, Realm
-from hadoop_cluster.masters import Master, masters
+from hadoop_cluster.masters import NODE_MANAGER, Master, masters
 from hadoop_cluster.web import Authority
 
 KDC = "kdc"
-_NODE_MANAGER = Master("org.apache.hadoop.yarn.server.nodemanager.NodeManager", 256)
 _CHECKOUT = Path(__file__).resolve().parents[2]
 
 
@@ -103,7 +102,7 @@ class Launcher:
             elif name != KDC:
                 node = int(name.removeprefix("nodemanager"))
                 view = self._view(configuration.node_data(self._home, node) / "tmp")
-                self._launch(name, _NODE_MANAGER, node, view if isolated else None)
+                self._launch(name, NODE_MANAGER, node, view if isolated else None)
 
     @property
     def _master_view(self) -> View | None:
@@ -140,18 +139,14 @@ class Launcher:
                 account.ensure_daemon_directory(configuration.node_data(home, node) / part)
             environ["HOME"] = "/nonexistent"
         environ["HADOOP_CONF_DIR"] = str(directory)
-        classes = ":".join([str(directory), *(f"{jars}/*" for jars in self._jars)])
-        command = [
-            str(self._java / "bin" / "java"),
-            f"-Xmx{main.heap_mib}m",
-            *distribution.JVM_OPTIONS,
+        options = [
             *self._java_options,
-            f"-Djava.library.path={self._jars[-1]}",
             f"-Dhadoop.log.dir={home.path}/logs",
             f"-Djava.io.tmpdir={home.path}/tmp",
-            *("-cp", classes, main.class_name, *main.arguments),
-            *(("-format", "-nonInteractive") if name == "format" else ()),
         ]
+        command = main.command(self._java, self._jars, directory, options)
+        if name == "format":
+            command += ["-format", "-nonInteractive"]
         return self._daemons.start(name, command, environ, view.enter if view else None)
 
     def _view(self, temporary: Path) -> View:

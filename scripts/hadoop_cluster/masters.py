@@ -1,10 +1,12 @@
-"""The Java daemons of a cluster other than NodeManagers, and their launch settings."""
+"""The Java daemons of a cluster, and their launch settings."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+from hadoop_cluster.distribution import JVM_OPTIONS
 from hadoop_cluster.home import Settings
 
 # Map the daemon names of each high-availability pair to their IDs in the Hadoop configuration.
@@ -25,28 +27,47 @@ class Master:
     heap_mib: int
     arguments: tuple[str, ...] = ()
 
+    def command(
+        self, java: Path, jars: Sequence[Path], conf_dir: Path, options: Sequence[str]
+    ) -> list[str]:
+        """Return the command line that runs the daemon.
+
+        Args:
+            java: The home of the Java installation.
+            jars: The directories that contain Hadoop's jars. The last contains the native library.
+            options: JVM options in addition to `JVM_OPTIONS`.
+        """
+        classes = ":".join([str(conf_dir), *(f"{directory}/*" for directory in jars)])
+        return [
+            str(java / "bin" / "java"),
+            f"-Xmx{self.heap_mib}m",
+            *JVM_OPTIONS,
+            *options,
+            f"-Djava.library.path={jars[-1]}",
+            *("-cp", classes, self.class_name, *self.arguments),
+        ]
+
+
+NAME_NODE = Master(f"{_HADOOP}.hdfs.server.namenode.NameNode", 256)
+DATA_NODE = Master(f"{_HADOOP}.hdfs.server.datanode.DataNode", 256)
+RESOURCE_MANAGER = Master(f"{_HADOOP}.yarn.server.resourcemanager.ResourceManager", 384)
+NODE_MANAGER = Master(f"{_HADOOP}.yarn.server.nodemanager.NodeManager", 256)
+
 
 def masters(settings: Settings, directory: Path) -> dict[str, Master]:
-    """Return the daemons by name. `directory` is their configuration directory."""
-    name_node = f"{_HADOOP}.hdfs.server.namenode.NameNode"
-    data_node = Master(f"{_HADOOP}.hdfs.server.datanode.DataNode", 256)
-    resource_manager = f"{_HADOOP}.yarn.server.resourcemanager.ResourceManager"
+    """Return the daemons other than NodeManagers by name. `directory` has their configuration."""
     if not settings.ha:
-        return {
-            "namenode": Master(name_node, 256),
-            "datanode": data_node,
-            "resourcemanager": Master(resource_manager, 384),
-        }
+        return {"namenode": NAME_NODE, "datanode": DATA_NODE, "resourcemanager": RESOURCE_MANAGER}
     zookeeper = "org.apache.zookeeper.server.ZooKeeperServerMain"
     return {
         "zookeeper": Master(zookeeper, 64, (str(directory / "zoo.cfg"),)),
         **{
-            name: Master(name_node, 256, (f"-Ddfs.ha.namenode.id={member}",))
+            name: replace(NAME_NODE, arguments=(f"-Ddfs.ha.namenode.id={member}",))
             for name, member in NAME_NODES.items()
         },
-        "datanode": data_node,
+        "datanode": DATA_NODE,
         **{
-            name: Master(resource_manager, 384, (f"-Dyarn.resourcemanager.ha.id={member}",))
+            name: replace(RESOURCE_MANAGER, arguments=(f"-Dyarn.resourcemanager.ha.id={member}",))
             for name, member in RESOURCE_MANAGERS.items()
         },
     }

@@ -10,13 +10,17 @@
 #
 # KAFKA_KERBEROS is the data directory of the running `kerberos` service. If it is set, the TLS
 # listener also supports GSSAPI.
+#
+# KAFKA_HOST is the address of the plaintext listener (default: 127.0.0.1). Set it only inside a
+# network namespace, because that listener does not authenticate its clients.
 has_login=1
 KAFKA_VERSION="${KAFKA_VERSION:-3.9.1}"
 lib="$programs/kafka-$KAFKA_VERSION"
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 19092)}"
+host="${KAFKA_HOST:-127.0.0.1}"
 read -r -a brokers <<< "${KAFKA_CLUSTER:-$port}"
 
-address() { echo "127.0.0.1:$port; with TLS ($home/data/ca.pem) and SASL 127.0.0.1:$((port + 2))"; }
+address() { echo "$host:$port; with TLS ($home/data/ca.pem) and SASL 127.0.0.1:$((port + 2))"; }
 
 krb5=()
 if [ -n "${KAFKA_KERBEROS:-}" ]; then krb5=("-Djava.security.krb5.conf=$KAFKA_KERBEROS/krb5.conf"); fi
@@ -74,8 +78,8 @@ storeKey=true keyTab=\"$KAFKA_KERBEROS/kafka.keytab\" principal=\"kafka/127.0.0.
 process.roles=broker,controller
 node.id=$node
 controller.quorum.voters=$voters
-listeners=PLAINTEXT://127.0.0.1:$port,CONTROLLER://127.0.0.1:$((port + 1)),SECURE://127.0.0.1:$((port + 2))
-advertised.listeners=PLAINTEXT://127.0.0.1:$port,SECURE://127.0.0.1:$((port + 2))
+listeners=PLAINTEXT://$host:$port,CONTROLLER://127.0.0.1:$((port + 1)),SECURE://127.0.0.1:$((port + 2))
+advertised.listeners=PLAINTEXT://$host:$port,SECURE://127.0.0.1:$((port + 2))
 controller.listener.names=CONTROLLER
 listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURE:SASL_SSL
 inter.broker.listener.name=PLAINTEXT

@@ -10,11 +10,17 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 
+from hosts import missing_requirements
+from requirements import UNAVAILABLE
+
 from tests.chaos.database_trial import DatabaseTrial
 from tests.chaos.kafka_trial import KafkaTrial
 from tests.chaos.lake_trial import LakeTrial
 from tests.chaos.masters import MasterTrial
 from tests.chaos.mirror_trial import Environment, MirrorTrial
+from tests.chaos.network_stalls import Stall, summary
+from tests.chaos.network_standalone import StandaloneNetworkTrial
+from tests.chaos.network_trial import FAULTS_PER_RUN, HEARTBEAT_TIMEOUT_S, NetworkTrial
 from tests.chaos.reboots import RebootTrial
 from tests.chaos.trial import Trial
 
@@ -74,18 +80,28 @@ def main() -> int:
         action="store_true",
         help="simulate reboots (SIGTERM and restart all processes) and suspended machines",
     )
+    parser.add_argument(
+        "--network",
+        action="store_true",
+        help="run the cluster on separate hosts, inject partitions, one-way drops, resets and "
+        "delays, and limit the stall after each fault; needs root",
+    )
     options = parser.parse_args()
     if options.faults and options.calm:
         parser.error("--faults cannot be combined with --calm")
     if options.planted and not options.mirror:
         parser.error("--planted requires --mirror")
+    if options.network and (missing := missing_requirements()) is not None:
+        parser.exit(UNAVAILABLE, f"error: --network {missing}\n")
     with ExitStack() as stack:
         return _run_trials(options, Environment(stack))
 
 
 def _run_trials(options: argparse.Namespace, environment: Environment) -> int:
     end = time.monotonic() + options.minutes * 60
-    kind: Callable[..., Trial | DatabaseTrial] = KafkaTrial if options.kafka else Trial
+    kind: Callable[..., Trial | DatabaseTrial | NetworkTrial] = (
+        KafkaTrial if options.kafka else Trial
+    )
     if options.lake:
         kind = LakeTrial
     if options.databases:
@@ -96,17 +112,27 @@ def _run_trials(options: argparse.Namespace, environment: Environment) -> int:
         kind = RebootTrial
     if options.masters:
         kind = partial(MasterTrial, hadoop=options.hadoop)
+    if options.network:
+        kind = StandaloneNetworkTrial
     wrong, faults = [], 0
+    stalls: list[Stall] = []
     fault_kinds: Counter[str] = Counter()
     seed = options.seed
     while seed == options.seed or time.monotonic() < end or faults < options.faults:
-        trial = kind(seed, calm=options.calm, keep=options.keep)
+        settings = {"calm": options.calm, "keep": options.keep}
+        if options.network and faults < options.faults:
+            settings["count"] = min(FAULTS_PER_RUN, options.faults - faults)
+        trial = kind(seed, **settings)
         if trial.run():
             wrong.append(seed)
         faults += trial.faults
         if isinstance(trial, MirrorTrial):
             fault_kinds += trial.fault_kinds
+        if isinstance(trial, NetworkTrial):
+            stalls += trial.stalls
         seed += 1
+    if stalls:
+        print(summary(stalls, HEARTBEAT_TIMEOUT_S))
     for name, count in sorted(fault_kinds.items()):
         print(f"{count:5}  {name}")
     which = ", ".join(map(str, wrong)) or "none"

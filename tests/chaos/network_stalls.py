@@ -27,12 +27,12 @@ class Probe:
     Args:
         system: "Kafka", "HDFS" or "ZooKeeper".
         host: The client's host.
-        server: The server's host.
+        servers: The hosts of the system.
         address: The server's address for `network_probe.py`.
     """
 
-    def __init__(self, system: str, host: Host, server: Host, address: str) -> None:
-        self.system, self.host, self.server = system, host, server
+    def __init__(self, system: str, host: Host, servers: Sequence[Host], address: str) -> None:
+        self.system, self.host, self.servers = system, host, servers
         self._address = address
         self._successes = host.directory / f"probe-{system}.times"
         self._successes.touch()
@@ -104,7 +104,7 @@ class StallJudge:
         if not stall.is_too_long:
             return stall
         for probe in self.probes:
-            if fault.link.joins(probe.host, probe.server):
+            if any(fault.link.joins(probe.host, server) for server in probe.servers):
                 recovered = probe.stalled_until(start, end)
                 if recovered is not None and recovered - start > stall.external_s:
                     evidence = (

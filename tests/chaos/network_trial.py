@@ -144,7 +144,10 @@ def cluster_links(job_manager: Host, task_managers: Sequence[Host]) -> list[Link
     return links
 
 
-def server_links(system: str, server: Host, clients: Sequence[Host]) -> list[Link]:
-    """Return the link from each client to a server, and one link from the server to all clients."""
+def server_links(system: str, servers: Sequence[Host], clients: Sequence[Host]) -> list[Link]:
+    """Return the links from each client to all servers, and from each server to all clients."""
     clients = list(dict.fromkeys(clients))
-    return [Link(system, server, clients), *(Link(system, host, [server]) for host in clients)]
+    return [
+        *(Link(system, server, clients) for server in servers),
+        *(Link(system, client, servers) for client in clients),
+    ]

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
+import json
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPConnection
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
+from urllib.parse import urlsplit
 
 from deadline import DEADLINE_S
 
@@ -16,6 +22,8 @@ JOB: Final = Path(__file__).with_name("endless_job.py")
 #: The number of keys per source.
 KEYS: Final = 16
 _POLL_S: Final = 0.1
+#: An additional pause, because listing hundreds of files keeps the NameNode busy.
+_HDFS_POLL_S: Final = 0.4
 
 #: Returns the lines that have become visible since its last call.
 Reader = Callable[[], Iterable[str]]
@@ -29,6 +37,65 @@ def committed_files(directory: Path) -> Reader:
         for path in sorted(set(directory.glob("[!._]*")) - seen):
             seen.add(path)
             yield from path.read_text().splitlines()
+
+    return read
+
+
+def committed_hdfs_files(name_node: str, path: str, addresses: Mapping[str, str]) -> Reader:
+    """Return a reader for the job's `--files` on HDFS. It uses WebHDFS, unlike the job.
+
+    Args:
+        name_node: The NameNode's host name.
+        addresses: The address of the NameNode and of each DataNode, by host name.
+    """
+    seen: set[str] = set()
+
+    def get(url: str) -> bytes:
+        parts = urlsplit(url)
+        with closing(HTTPConnection(addresses[str(parts.hostname)], parts.port, DEADLINE_S)) as web:
+            web.request("GET", f"{parts.path}?{parts.query}")
+            response = web.getresponse()
+            body = response.read()
+        if response.status == HTTPStatus.TEMPORARY_REDIRECT:
+            return get(response.headers["Location"])
+        if response.status == HTTPStatus.NOT_FOUND:
+            raise FileNotFoundError(url)
+        assert response.status == HTTPStatus.OK, body
+        return body
+
+    def read() -> Iterable[str]:
+        time.sleep(_HDFS_POLL_S)
+        directory = f"http://{name_node}:9870/webhdfs/v1{path}"
+        try:
+            listing = json.loads(get(f"{directory}?op=LISTSTATUS&user.name=root"))
+        except FileNotFoundError:  # the job has not written anything yet
+            return
+        for name in (status["pathSuffix"] for status in listing["FileStatuses"]["FileStatus"]):
+            if name not in seen and not name.startswith((".", "_")):
+                seen.add(name)
+                yield from get(f"{directory}/{name}?op=OPEN&user.name=root").decode().splitlines()
+
+    return read
+
+
+def committed_messages(servers: str, topic: str, partitions: int) -> Reader:
+    """Return a reader for the job's `--kafka`."""
+
+    @functools.cache
+    def consumer() -> Any:  # created in the reading thread, so that it uses that thread's network
+        from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+
+        settings = {"group.id": "oracle", "enable.auto.commit": False, "fetch.wait.max.ms": 100}
+        client = Consumer(
+            {"bootstrap.servers": servers, "isolation.level": "read_committed", **settings}
+        )
+        client.assign([TopicPartition(topic, n, OFFSET_BEGINNING) for n in range(partitions)])
+        return client
+
+    def read() -> Iterable[str]:
+        for message in consumer().consume(100_000, 0):
+            assert message.error() is None, message.error()
+            yield message.value().decode()
 
     return read
 

@@ -34,6 +34,7 @@ class HostCluster:
         heartbeat_timeout_s: The value of `heartbeat.timeout`. The interval is a fifth of it.
         options: Options that are added to the configuration, or that replace its defaults.
         job_managers: With more than one, ZooKeeper runs on the host `zookeeper`.
+        environ: Additional environment variables of all processes and clients.
         network: An existing network to use. The cluster then does not close it.
     """
 
@@ -45,6 +46,7 @@ class HostCluster:
         heartbeat_timeout_s: float = 5,
         options: Mapping[str, object] | None = None,
         job_managers: int = 1,
+        environ: Mapping[str, str] | None = None,
         network: Network | None = None,
     ) -> None:
         self.network = network or Network()
@@ -54,6 +56,7 @@ class HostCluster:
         self.job_managers: list[Host] = []
         self.task_managers: list[Host] = []
         self.zookeeper: Host | None = None
+        self._environ = environ or {}
         self._outputs: list[Output] = []
         secret = self.directory / "secret"
         secret.touch(0o600)
@@ -205,7 +208,7 @@ class HostCluster:
         directory.mkdir(exist_ok=True)
         lines = [f"{key}: {value}\n" for key, value in {**self.options, **options}.items()]
         (directory / "flow-conf.yaml").write_text("".join(lines))
-        host.environ["FLOW_CONF_DIR"] = str(directory)
+        host.environ |= {**self._environ, "FLOW_CONF_DIR": str(directory)}
 
     def _start_zookeeper(self) -> None:
         host = self.zookeeper = self.network.add("zookeeper")

@@ -2,7 +2,7 @@
 
 Usage: network_probe.py SYSTEM ADDRESS FILE
 
-Once per second, it performs a write like the job's. After each success, it appends the monotonic
+Every two seconds, it performs a write like the job's. After each success, it appends the monotonic
 time to the file.
 """
 
@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 NAME = f"probe-{socket.gethostname()}"
 #: The topic must exist.
 KAFKA_TOPIC = "probe"
-_HTTP_TIMEOUT_S = 3
+_HTTP_TIMEOUT_S = 4
 
 
 def kafka(servers: str) -> Iterator[None]:
@@ -75,7 +75,7 @@ def main(system: str, address: str, path: str) -> None:
             try:
                 for _ in writes(address):
                     successes.write(f"{time.monotonic()}\n")
-                    time.sleep(1)
+                    time.sleep(2)
             except Exception:  # start again with a new client
                 traceback.print_exc(limit=0)
                 time.sleep(0.5)

@@ -17,8 +17,8 @@ from tests.chaos.network_faults import JOB_MANAGER, TASK_MANAGERS, Injected
 #: After a fault between flowyarn's own processes, output resumes within this time plus the restart
 #: delay, whatever the value of `heartbeat.timeout`.
 OWN_RECOVERY_S: Final = 15.0
-#: A probe counts as stalled if it has no success for this long. It tries every second.
-_PROBE_STALL_S: Final = 3.0
+#: A probe counts as stalled if it has no success for this long. It tries every two seconds.
+_PROBE_STALL_S: Final = 5.0
 
 
 class Probe:

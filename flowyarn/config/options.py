@@ -224,6 +224,33 @@ RESTART_BACKOFF_ATTEMPTS: ConfigOption[int | None] = _option(
     description="Number of consecutive times that `exponential-delay` restarts a job before the "
     "job fails. Unlimited by default.",
 )
+EXCLUDE_ENABLED: ConfigOption[bool] = _option(
+    "jobmanager.exclude-on-failure.enabled", _BOOLEAN, True,
+    description="Whether a job that fails repeatedly on one host, or between two hosts, restarts "
+    "on other hosts. A job stays if no other host has slots for it. For all "
+    "`jobmanager.exclude-on-failure` options, the job's setting overrides the cluster's setting.",
+)
+EXCLUDE_FAILURES: ConfigOption[int] = _option(
+    "jobmanager.exclude-on-failure.max-failures-per-host", _INTEGER, 2, minimum=1,
+    description="Number of failures on a host, within `jobmanager.exclude-on-failure.window`, "
+    "after which a job excludes the host.",
+)
+EXCLUDE_WINDOW: ConfigOption[Duration] = _option(
+    "jobmanager.exclude-on-failure.window", _DURATION, _min(10),
+    description="Time for which a failure counts against a host. The restart delay and twice "
+    "`heartbeat.timeout` are added, and for a failed checkpoint also the time that checkpoints "
+    "can take to fail the job again.",
+)
+EXCLUDE_TIMEOUT: ConfigOption[Duration] = _option(
+    "jobmanager.exclude-on-failure.timeout", _DURATION, _min(60),
+    description="Time for which a job avoids an excluded host, counted from the restart after the "
+    "last failure on that host.",
+)
+EXCLUDE_HOSTS_MAX: ConfigOption[int] = _option(
+    "jobmanager.exclude-on-failure.max-hosts", _INTEGER, 3, minimum=1,
+    description="Maximum number of hosts that a job excludes at the same time. A job never "
+    "excludes all hosts of its cluster.",
+)
 
 # ----------------------------------------------------------------------------------- State backends
 _section = "State backends"

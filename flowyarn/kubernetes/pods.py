@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from copy import deepcopy
 from typing import Any
 
 #: The values of a container's `state.waiting.reason` that indicate a problem that the user must
@@ -63,6 +64,32 @@ def waiting_reason(pod: Mapping[str, Any]) -> str:
 def node_of(pod: Mapping[str, Any]) -> str:
     """Return the name of the pod's node, or "" if the pod is not scheduled yet."""
     return str((pod.get("spec") or {}).get("nodeName") or "")
+
+
+def avoiding_nodes(
+    spec: Mapping[str, Any], nodes: Collection[str], *, is_required: bool
+) -> dict[str, Any]:
+    """Return a copy of a pod's spec whose node affinity also rules out, or disfavors, `nodes`."""
+    result = deepcopy(dict(spec))
+    # The label kubernetes.io/hostname can differ from the node's name. A field takes one value.
+    fields = [
+        {"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in sorted(nodes)
+    ]
+    affinity = result["affinity"] = result.get("affinity") or {}
+    rules = affinity["nodeAffinity"] = affinity.get("nodeAffinity") or {}
+    if is_required:
+        key = "requiredDuringSchedulingIgnoredDuringExecution"
+        # A node has to match only one term, so each of the pod template's terms is narrowed.
+        terms = (rules.get(key) or {}).get("nodeSelectorTerms") or [{}]
+        narrowed = [
+            {**term, "matchFields": [*(term.get("matchFields") or ()), *fields]} for term in terms
+        ]
+        rules[key] = {"nodeSelectorTerms": narrowed}
+    else:
+        key = "preferredDuringSchedulingIgnoredDuringExecution"
+        preference = {"weight": 100, "preference": {"matchFields": fields}}
+        rules[key] = [*(rules.get(key) or ()), preference]
+    return result
 
 
 def is_ready(pod: Mapping[str, Any]) -> bool:

@@ -482,10 +482,16 @@ class WorkerProperties:
         registered = len(world.plane.resources.task_managers)
         missing = -(-world.plane.resources.missing_slots() // settings.slots)
         needed = max(missing, settings.minimum - registered)
-        require(
-            self.pending() <= needed,
-            f"{self.pending()} workers are pending, but only {needed} are needed",
-        )
+        if command.is_spare:
+            require(bool(command.avoided), "a spare was requested, but no job avoids a host")
+        else:
+            pending = self.pending() - sum(
+                worker.is_spare and worker.state is not WorkerState.REGISTERED
+                for worker in self.core.workers.values()
+            )
+            require(
+                pending <= needed, f"{pending} workers are pending, but only {needed} are needed"
+            )
         total = len(self.core.workers) * settings.slots
         most = settings.slots_max
         require(

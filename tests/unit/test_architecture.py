@@ -123,6 +123,7 @@ def test_third_party_libraries_are_imported_only_by_their_adapter_modules() -> N
         "checkpoint/coordinator.py",
         "jobmanager/control/control_plane.py",
         "jobmanager/control/dispatcher.py",
+        "jobmanager/jobmaster/host_exclusions.py",
         "jobmanager/jobmaster/job_*.py",
         "jobmanager/jobmaster/s*.py",
         "jobmanager/resourcemanager/*.py",

@@ -229,7 +229,7 @@ class CheckpointCoordinator:
             case NotPublished() if pending.publishing:
                 self._failed(pending, event.reason, event.at_ms)
             case Declined() if not pending.publishing:
-                self._failed(pending, event.reason, event.at_ms)
+                self._failed(pending, event.reason, event.at_ms, declined_by=event.attempt_id)
             case DirectoryCreated():
                 pending.directory_created = True
                 self._start_snapshots(pending)
@@ -301,7 +301,12 @@ class CheckpointCoordinator:
         self._pause(pending, event.at_ms)
 
     def _failed(
-        self, pending: PendingCheckpoint, reason: str, at_ms: int, late: tuple[str, ...] = ()
+        self,
+        pending: PendingCheckpoint,
+        reason: str,
+        at_ms: int,
+        late: tuple[str, ...] = (),
+        declined_by: str = "",
     ) -> None:
         """Abort a failed checkpoint. Savepoints do not count toward the tolerable failures."""
         drains = pending.savepoint is not None and pending.savepoint.drain
@@ -321,7 +326,7 @@ class CheckpointCoordinator:
             if self._failures > self._settings.tolerable_failures:
                 self._failures = 0
                 text = f"checkpoint {pending.checkpoint_id} failed: {reason}"
-                self._commands.append(FailJob(text, late))
+                self._commands.append(FailJob(text, late, declined_by))
                 self._end(text)
                 return
         self._pause(pending, at_ms)

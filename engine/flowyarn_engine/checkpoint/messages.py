@@ -132,12 +132,13 @@ class Acknowledged(Struct, frozen=True):
 class Declined(Struct, frozen=True):
     """A task, an operator coordinator or the checkpoint store has declined a checkpoint.
 
-    `reason` names the component that declined and the cause.
+    `reason` names the component that declined and the cause. `attempt_id` is set for a task.
     """
 
     checkpoint_id: int
     reason: str
     at_ms: int
+    attempt_id: str = ""
 
 
 class Published(Struct, frozen=True):
@@ -276,10 +277,12 @@ class FailJob(Struct, frozen=True):
 
     Attributes:
         late: The attempts that had not acknowledged the last checkpoint when it timed out.
+        declined_by: The attempt that declined the last checkpoint, if any.
     """
 
     reason: str
     late: tuple[str, ...] = ()
+    declined_by: str = ""
 
 
 Command = (

@@ -54,7 +54,7 @@ from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.jobmanager.results.delivery import ResultDelivery
 from flowyarn_engine.jobmanager.savepoints import Savepoints
 from flowyarn_engine.jobmanager.scaling_controller import Scaling
-from flowyarn_engine.jobmanager.settings import restart_strategy, settings
+from flowyarn_engine.jobmanager.settings import exclusion_settings, restart_strategy, settings
 from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
 from flowyarn_engine.jobmanager.storage.failed_call_store import FailedCalls
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
@@ -136,6 +136,7 @@ class JobManager:
             epoch,
             lambda graph: restart_strategy(configuration, graph, rng),
             self._checkpoint_settings,
+            partial(exclusion_settings, configuration),
         )
         master = self._plane.dispatcher.master
         self._storages = JobStorages(
@@ -481,7 +482,7 @@ class JobManager:
                 self._timers.execute(command)
             case working.RequestWorker():
                 assert self._driver is not None, "workers are only requested if there is a driver"
-                self._driver.request(command.worker_id)
+                self._driver.request(command.worker_id, command.avoided, is_spare=command.is_spare)
             case working.ReleaseWorker():
                 assert self._driver is not None, "workers are only released if there is a driver"
                 self._driver.release(command.worker_id)

@@ -10,6 +10,7 @@ from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.control.control_plane import Settings
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import ExclusionSettings
 from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
     ExponentialDelay,
     FailureRate,
@@ -94,6 +95,17 @@ def autoscaler_settings(configuration: Configuration) -> AutoscalerSettings:
         catch_up_ms=get(options.AUTOSCALER_CATCH_UP).to_millis(),
         up_max=get(options.AUTOSCALER_UP_MAX),
         down_max=get(options.AUTOSCALER_DOWN_MAX),
+    )
+
+
+def exclusion_settings(cluster: Configuration, graph: graph_pb.JobGraph) -> ExclusionSettings:
+    """Return a job's settings for excluding bad hosts. Its options override the cluster's."""
+    get = Configuration({**cluster.to_dict(), **graph.configuration}).get
+    return ExclusionSettings(
+        failures_max=get(options.EXCLUDE_FAILURES),
+        window_ms=get(options.EXCLUDE_WINDOW).to_millis(),
+        timeout_ms=get(options.EXCLUDE_TIMEOUT).to_millis(),
+        hosts_max=get(options.EXCLUDE_HOSTS_MAX) if get(options.EXCLUDE_ENABLED) else 0,
     )
 
 

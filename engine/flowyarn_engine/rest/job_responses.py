@@ -89,8 +89,8 @@ def job_details(job: JobView) -> Json:
     """Build the response for GET /jobs/:jobid.
 
     flowyarn adds the fields `waiting` (a one-line reason why the job is waiting), `restarts` (the
-    restart count), `diagnosis` (detected problems) and `has-statements` (whether the job has SQL
-    statements to display).
+    restart count), `diagnosis` (detected problems), `excluded-hosts` (the hosts that the job
+    avoids) and `has-statements` (whether the job has SQL statements to display).
     """
     return {
         "jid": job.id,
@@ -110,6 +110,10 @@ def job_details(job: JobView) -> Json:
         "waiting": job.waiting,
         "restarts": job.restarts,
         "diagnosis": _diagnosis(job),
+        "excluded-hosts": [
+            {"host": e.host, "reason": e.reason, "since": e.since_ms, "until": e.until_ms}
+            for e in job.exclusions
+        ],
         "has-statements": "statements" in _stored_plan(job),
     }
 

@@ -9,6 +9,7 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.control import dispatcher as dispatching
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import ExclusionEnded, HostExcluded
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.jobmanager.resourcemanager.resource_manager import TaskManagersRequired
@@ -36,6 +37,11 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
             logger.info("TaskManager requested id=%s", command.worker_id)
         case working.ReleaseWorker():
             logger.info("TaskManager released id=%s reason=%s", command.worker_id, command.reason)
+        case HostExcluded(job_id, exclusion):
+            text = "host excluded job=%s host=%s reason=%s"
+            logger.warning(text, job_id, exclusion.host, exclusion.reason)
+        case ExclusionEnded(job_id, host, reason):
+            logger.info("host no longer excluded job=%s host=%s reason=%s", job_id, host, reason)
         case dispatching.Accept() if command.recovered is None:
             logger.info("job accepted job=%s name=%r", command.graph.job_id, command.graph.name)
         case jm.StatusChanged():

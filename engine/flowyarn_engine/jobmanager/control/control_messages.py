@@ -11,6 +11,10 @@ from flowyarn_engine.checkpoint.messages import Savepoint
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.control import dispatcher as dispatching
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import (
+    ExclusionEnded,
+    HostExcluded,
+)
 from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageResponse
 from flowyarn_engine.jobmanager.resourcemanager import resource_manager as resources
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
@@ -158,6 +162,7 @@ Event = (
     | working.WorkerAllocated
     | working.WorkerEnded
     | working.WorkersWait
+    | working.NodesCounted
 )
 
 # ----------------------------------------------------------------------------------- commands
@@ -224,6 +229,8 @@ Command = (
     | jobs.UseStorage
     | jobs.SavepointAnswered
     | jobs.Collected
+    | HostExcluded
+    | ExclusionEnded
 )
 
 

@@ -19,6 +19,7 @@ from flowyarn_engine.checkpoint.coordinator import CHECKPOINT_TIMER
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import is_query
 from flowyarn_engine.jobmanager.control import dispatcher as dispatching
+from flowyarn_engine.jobmanager.control.cluster_hosts import ResourceView
 from flowyarn_engine.jobmanager.control.control_messages import (
     Begin,
     CancelJob,
@@ -48,6 +49,12 @@ from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
 from flowyarn_engine.jobmanager.jobmaster.health_monitor import JobHealthMonitor
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import (
+    EXCLUSION_TIMER,
+    ExclusionDue,
+    ExclusionSettings,
+)
+from flowyarn_engine.jobmanager.jobmaster.job_hosts import HostPolicy
 from flowyarn_engine.jobmanager.jobmaster.job_master import (
     DEPLOYMENT_TIMER,
     RESTART_TIMER,
@@ -106,6 +113,7 @@ class ControlPlane:
         epoch: The leader epoch, which is unique to this JobManager.
         strategies: Returns the restart strategy for a new job.
         checkpoints: Returns the checkpoint settings for a new job. None disables checkpointing.
+        exclusions: Returns the settings for excluding bad hosts for a new job.
     """
 
     def __init__(
@@ -114,6 +122,7 @@ class ControlPlane:
         epoch: str,
         strategies: Callable[[graph_pb.JobGraph], RestartStrategy],
         checkpoints: Callable[[graph_pb.JobGraph], JobCheckpointSettings | None] | None = None,
+        exclusions: Callable[[graph_pb.JobGraph], ExclusionSettings] | None = None,
     ) -> None:
         self.epoch = epoch
         self.settings = settings
@@ -125,6 +134,8 @@ class ControlPlane:
         self._health_monitor = JobHealthMonitor()
         self._strategies = strategies
         self._checkpoints = checkpoints or (lambda graph: None)
+        self._exclusions = exclusions or (lambda graph: ExclusionSettings())
+        self._hosts = ResourceView(self.resources, self.workers, settings.heartbeat_timeout_ms)
         self._connection_of: dict[str, int] = {}
         self._resource_on: dict[int, str] = {}
         self._at_ms = 0
@@ -192,12 +203,18 @@ class ControlPlane:
             case working.WorkerEnded() if event.worker_id in self._connection_of:
                 self._to_workers(event)
                 self._lost(event.worker_id, event.reason)
-            case working.WorkerAllocated() | working.WorkerEnded() | working.WorkersWait():
+            case (
+                working.WorkerAllocated()
+                | working.WorkerEnded()
+                | working.WorkersWait()
+                | working.NodesCounted()
+            ):
                 self._to_workers(event)
         self._drain_commands()
         if self.workers is not None and self._slots_changed:
             self._slots_changed = False
-            self._inner += self.workers.settle(self.resources.missing_slots(), self._at_ms)
+            missing, relocation = self.resources.missing_slots(), self.resources.relocation()
+            self._inner += self.workers.settle(missing, self._at_ms, relocation)
             self._drain_commands()
         out, self._out = self._out, []
         return out
@@ -290,7 +307,7 @@ class ControlPlane:
             heartbeat_timeout_ms=self.settings.heartbeat_timeout_ms,
         )
         self._out.append(Send(connection, pb.ToTaskManager(registered=registered)))
-        self._to_workers(working.WorkerRegistered(info.resource_id))
+        self._to_workers(working.WorkerRegistered(info.resource_id, info.host))
         self._to_resources(resources.TaskManagerRegistered(info))
 
     def _reject(self, connection: int, reason: str) -> None:
@@ -374,6 +391,8 @@ class ControlPlane:
             self._to_job(subject, jobs.DeploymentDue(event.at_ms))
         elif purpose == RESTART_TIMER:
             self._to_job(subject, jobs.RestartDue(event.at_ms))
+        elif purpose == EXCLUSION_TIMER:
+            self._to_job(subject, ExclusionDue(event.at_ms))
         elif purpose == CHECKPOINT_TIMER:
             self._to_job(subject, jobs.CheckpointDue(event.at_ms))
         elif purpose == resources.SLOT_REQUEST_TIMER:
@@ -456,6 +475,9 @@ class ControlPlane:
             case ReleaseSlots():
                 released = resources.SlotsReleased(command.allocation_ids, "its job has ended")
                 self._to_resources(released)
+            case jobs.AvoidHosts():
+                avoided = resources.HostsAvoided(command.job_id, command.hosts, command.slots)
+                self._to_resources(avoided)
             case resources.Allocate():
                 job = self.dispatcher.job(command.job_id)
                 assert job is not None, "a job that requests slots must be registered"
@@ -470,7 +492,7 @@ class ControlPlane:
                 arrived = jobs.SlotArrived(command.resource_id, command.host, command.offer, at_ms)
                 self._to_job(command.job_id, arrived)
             case resources.SlotsGone():
-                lost = jobs.SlotsLost(command.allocation_ids, command.reason, at_ms)
+                lost = jobs.SlotsLost(command.allocation_ids, command.reason, at_ms, command.host)
                 self._to_job(command.job_id, lost)
             case resources.FailRequests():
                 timed_out = jobs.SlotsTimedOut(command.reason, at_ms, command.blocks_others)
@@ -505,6 +527,7 @@ class ControlPlane:
             failures_max=self.settings.failures_max,
             recovered=recovered,
             restarts_regions=self.settings.restarts_regions,
+            host_policy=HostPolicy(self._exclusions(graph), self._hosts),
         )
         self.dispatcher.add(master)
         if end:

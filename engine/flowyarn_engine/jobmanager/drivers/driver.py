@@ -6,6 +6,7 @@ Drivers only execute requests. workers.py decides when to request, retry and rel
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Protocol
 
 
@@ -24,6 +25,10 @@ class WorkerListener(Protocol):
         """Report in one line why container requests are pending. "" clears the previous reason."""
         ...
 
+    def counted(self, nodes: int) -> None:
+        """Report the number of nodes in the cluster. A driver that cannot count them never does."""
+        ...
+
 
 class WorkerDriver(Protocol):
     """A provider of TaskManagers.
@@ -35,8 +40,14 @@ class WorkerDriver(Protocol):
         """Start the driver. Called once, before any other method."""
         ...
 
-    def request(self, worker_id: str) -> None:
-        """Request a container that runs a TaskManager with the ID `worker_id`."""
+    def request(
+        self, worker_id: str, avoided: Collection[str] = (), *, is_spare: bool = False
+    ) -> None:
+        """Request a container that runs a TaskManager with the ID `worker_id`.
+
+        If the framework allows it, the container prefers other nodes to the `avoided` ones. A spare
+        then waits for another node.
+        """
         ...
 
     def release(self, worker_id: str) -> None:

@@ -11,7 +11,7 @@ import asyncio
 import logging
 import math
 import threading
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
@@ -19,7 +19,7 @@ from typing import Any, Final
 from flowyarn.errors import ClusterError
 from flowyarn.io.retry import Backoff, retry, retry_async
 from flowyarn.kubernetes.api import KubernetesApi
-from flowyarn.kubernetes.pods import end_reason, node_of, waiting_reason
+from flowyarn.kubernetes.pods import avoiding_nodes, end_reason, node_of, waiting_reason
 from flowyarn_engine.jobmanager.drivers.driver import WorkerListener
 
 logger = logging.getLogger(__name__)
@@ -91,10 +91,15 @@ class KubernetesDriver:
         )
         watch.start()
 
-    def request(self, worker_id: str) -> None:
+    def request(
+        self, worker_id: str, avoided: Collection[str] = (), *, is_spare: bool = False
+    ) -> None:
         """Create the worker's pod in the background."""
         self._workers[worker_id] = _Worker()
-        self._spawn(self._create(worker_id))
+        pod = self._pod_manifest(worker_id)
+        if avoided:
+            pod["spec"] = avoiding_nodes(pod["spec"], avoided, is_required=is_spare)
+        self._spawn(self._create(worker_id, pod))
 
     def release(self, worker_id: str) -> None:
         """Delete the worker's pod in the background."""
@@ -124,9 +129,9 @@ class KubernetesDriver:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _create(self, name: str) -> None:
+    async def _create(self, name: str, pod: dict[str, Any]) -> None:
         try:
-            await asyncio.to_thread(self._api.create, "pod", self._pod_manifest(name))
+            await asyncio.to_thread(self._api.create, "pod", pod)
         except ClusterError as error:
             if name in self._workers:
                 await self._end(name, error.message)

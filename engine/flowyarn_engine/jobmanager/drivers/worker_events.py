@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 
 from flowyarn_engine.jobmanager.resourcemanager.workers import (
+    NodesCounted,
     WorkerAllocated,
     WorkerEnded,
     WorkersWait,
@@ -24,7 +25,7 @@ class WorkerEvents:
 
     def __init__(
         self,
-        post: Callable[[WorkerAllocated | WorkerEnded | WorkersWait], None],
+        post: Callable[[WorkerAllocated | WorkerEnded | WorkersWait | NodesCounted], None],
         now_ms: Callable[[], int],
     ) -> None:
         self._post = post
@@ -42,3 +43,7 @@ class WorkerEvents:
     def waits(self, reason: str) -> None:
         """Post a `WorkersWait` event with the reason why container requests are pending."""
         self._post(WorkersWait(reason))
+
+    def counted(self, nodes: int) -> None:
+        """Post a `NodesCounted` event."""
+        self._post(NodesCounted(nodes))

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -34,6 +34,8 @@ POLL_BUSY_S: Final = 0.25
 POLL_QUIET_S: Final = 1.0
 #: The interval in seconds at which YARN is asked why container requests are still pending.
 REASON_EVERY_S: Final = 2.0
+#: The interval in seconds at which YARN is asked for its number of nodes.
+NODES_EVERY_S: Final = 30.0
 #: The time in seconds that a TaskManager has to shut down before its container is killed.
 RELEASE_GRACE_S: Final = 5.0
 #: When a TaskManager disconnects, YARN is polled for the cause every EXPLAIN_PAUSE_S seconds, for
@@ -191,18 +193,25 @@ class YarnDriver:
         self._reported_reason = ""
 
     def start(self, listener: WorkerListener) -> None:
-        """Start polling container states and the reason for pending requests."""
+        """Start polling container states, the reason for pending requests and the node count."""
         self._listener = listener
         self._spawn(self._watch())
         self._spawn(self._poll_waiting_reason())
+        self._spawn(self._poll_nodes(listener))
 
     def adopt(self, survivors: dict[str, str]) -> None:
         """Take over the containers of the previous JobManager (see `YarnApplication.survivors`)."""
         for worker_id, name in survivors.items():
             self._containers[worker_id] = _Container(worker_id, name)
 
-    def request(self, worker_id: str) -> None:
-        """Request the worker's container in the background."""
+    def request(
+        self, worker_id: str, avoided: Collection[str] = (), *, is_spare: bool = False
+    ) -> None:
+        """Request the worker's container in the background, on any node.
+
+        skein fixes a service's nodes at submission and does not expose YARN's node blacklist. The
+        control plane therefore deals with containers that land on `avoided` nodes (workers.py).
+        """
         container = self._containers[worker_id] = _Container(worker_id)
         self._spawn(self._request(container))
 
@@ -321,6 +330,13 @@ class YarnDriver:
         self._containers.pop(container.worker_id, None)
         if container.kill_at_s is None:
             self._listener.ended(container.worker_id, reason)
+
+    async def _poll_nodes(self, listener: WorkerListener) -> None:
+        """Report the number of nodes, so that no job looks for another node if there is none."""
+        while True:
+            if nodes := await asyncio.to_thread(yarn_rest.active_nodes, self._resource_managers):
+                listener.counted(nodes)
+            await asyncio.sleep(NODES_EVERY_S)
 
     async def _poll_waiting_reason(self) -> None:
         """Poll YARN's ResourceManager for the reason why container requests are pending."""

@@ -135,6 +135,15 @@ def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
     return None
 
 
+def active_nodes(resource_managers: list[str]) -> int:
+    """Return the number of nodes on which YARN can start containers, or 0 if unknown."""
+    for address in resource_managers:
+        metrics = _get(f"{address}/ws/v1/cluster/metrics").get("clusterMetrics")
+        if isinstance(metrics, dict):
+            return int(metrics.get("activeNodes", 0))
+    return 0
+
+
 def waiting_reason(resource_managers: list[str], application_id: str, requested_mib: int) -> str:
     """Return the reason why YARN cannot allocate a container of `requested_mib`, or "" if
     unknown.

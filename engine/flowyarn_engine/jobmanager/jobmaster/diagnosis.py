@@ -13,7 +13,7 @@ since the epoch, and ratios range from 0 to 1.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import pairwise
 from typing import Final
@@ -22,6 +22,7 @@ from msgspec import Struct
 
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import Exclusion
 
 _MINUTE: Final = 60_000
 
@@ -477,6 +478,18 @@ def dead_letters(count: int, now_ms: int) -> Iterator[Finding]:
             f"{records} dead-lettered because a function failed",
             "run `flow debug` to open the last record, or `flow debug --list` to list all records",
             now_ms,
+        )
+
+
+def excluded_hosts(exclusions: Iterable[Exclusion], now_ms: int) -> Iterator[Finding]:
+    """Report the hosts that a job avoids, with the reason and the remaining time."""
+    for exclusion in exclusions:
+        yield Finding(
+            "excluded-host",
+            f"Host {exclusion.host} is excluded for another "
+            f"{_span(max(0, exclusion.until_ms - now_ms))} after {exclusion.reason}",
+            f"check {exclusion.host}; the job restarts there only if no other host has free slots",
+            exclusion.since_ms,
         )
 
 

@@ -267,7 +267,9 @@ class JobCheckpoints:
             case "checkpoint_declined":
                 declined = message.checkpoint_declined
                 reason = f"{declined.reason.task}: {declined.reason.message}"
-                return self.handle(msg.Declined(declined.checkpoint_id, reason, at_ms))
+                return self.handle(
+                    msg.Declined(declined.checkpoint_id, reason, at_ms, declined.attempt_id)
+                )
             case "coordinator_snapshot":
                 coordinator_snapshot = message.coordinator_snapshot
                 return self.handle(

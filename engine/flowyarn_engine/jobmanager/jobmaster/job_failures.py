@@ -61,7 +61,7 @@ class JobFailures:
         root = self.root
         if status not in (JobStatus.FAILING, JobStatus.RESTARTING) or root is None:
             return
-        if _is_secondary(root.failure) and not _is_secondary(record.failure):
+        if is_secondary(root.failure) and not is_secondary(record.failure):
             self.root = record
             if status is JobStatus.RESTARTING:
                 self.restart_causes[-1] = record
@@ -88,8 +88,13 @@ class JobFailures:
             failure.hint = "; ".join(filter(None, (failure.hint, hint)))
 
 
-def record_of(reason: pb.Failure, at_ms: int, subtask: ExecutionVertex | None) -> FailureRecord:
-    """Create an exception history entry for a failure and the affected subtask, if any."""
+def record_of(
+    reason: pb.Failure, at_ms: int, subtask: ExecutionVertex | None, host: str = ""
+) -> FailureRecord:
+    """Create an exception history entry for a failure and the affected subtask, if any.
+
+    `host` is the host of the subtask's slot, in case the subtask has not been deployed yet.
+    """
     if subtask is None:
         return FailureRecord(reason, at_ms, reason.task, host=reason.location)
     current = subtask.current
@@ -98,7 +103,7 @@ def record_of(reason: pb.Failure, at_ms: int, subtask: ExecutionVertex | None) -
         at_ms,
         reason.task or subtask.task_name,
         current.resource_id,
-        current.host,
+        current.host or host,
         current.attempt,
     )
 
@@ -109,5 +114,6 @@ def raised_at(reason: pb.Failure) -> str:
     return f"{frames[-1][0]}, line {frames[-1][1]}" if frames else ""
 
 
-def _is_secondary(reason: pb.Failure) -> bool:
+def is_secondary(reason: pb.Failure) -> bool:
+    """Return whether a failure only reports a lost connection to another task."""
     return reason.error_class in SECONDARY and not reason.traceback

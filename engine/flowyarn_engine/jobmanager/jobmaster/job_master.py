@@ -42,9 +42,15 @@ from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpoi
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import Finding
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, ExecutionVertex
 from flowyarn_engine.jobmanager.jobmaster.failover_regions import region_of
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import ExclusionDue
 from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import JobCheckpoints, Outcome
 from flowyarn_engine.jobmanager.jobmaster.job_coordinators import JobCoordinators, LastCommits
 from flowyarn_engine.jobmanager.jobmaster.job_failures import JobFailures, record_of
+from flowyarn_engine.jobmanager.jobmaster.job_hosts import (
+    LAST_RESTART_POLL_MS,
+    HostPolicy,
+    JobHosts,
+)
 from flowyarn_engine.jobmanager.jobmaster.job_messages import (
     Cancel,
     CheckpointDue,
@@ -121,6 +127,7 @@ class JobMaster:
             failures to retain for display.
         recovered: The recovery information, if the job was taken over from a previous JobManager.
         restarts_regions: Whether to restart only the failover region of a failed task.
+        host_policy: Enables the exclusion of bad hosts.
 
     Attributes:
         failures: The job's exception history and root cause.
@@ -145,6 +152,7 @@ class JobMaster:
         failures_max: int = 16,
         recovered: Recovered | None = None,
         restarts_regions: bool = True,
+        host_policy: HostPolicy | None = None,
     ) -> None:
         self.job_id = graph.job_id
         self.graph = graph
@@ -170,6 +178,7 @@ class JobMaster:
         )
         self._epoch = epoch
         self._strategy = strategy
+        self._host_policy = host_policy
         self._repetition = RepeatedFailureDetector()
         self._restart_due = False
         #: Whether the job is RESTARTING only because it lacks slots.
@@ -192,6 +201,7 @@ class JobMaster:
     def _bind_executions(self, executions: ExecutionGraph) -> None:
         self.executions = executions
         self._slots = JobSlots(executions, self._epoch, self.checkpoints)
+        self.hosts = JobHosts(executions, self._slots, self.checkpoints, self._host_policy)
         self._operator_events = OperatorEvents(executions)
         self._coordinators = JobCoordinators(executions)
         self._last_commits = LastCommits(self.job_id, self.checkpoints, self._coordinators)
@@ -249,6 +259,8 @@ class JobMaster:
                 self._coordinators_ended(event)
             case DeploymentDue():
                 self._deploy_when_ready(event.at_ms)
+            case ExclusionDue():
+                self._commands += self.hosts.timer_fired(event)
             case RestartDue():
                 self._restart_due = True
                 self._settle(event.at_ms)
@@ -419,14 +431,19 @@ class JobMaster:
             self._commands += self._last_commits.begin(self.restarts > 0 or self._ready)
             if self._last_commits.done:
                 self._end(self._ends_as, at_ms)
-        elif status is JobStatus.RESTARTING and self._restart_due and self._region_terminated():
-            self._restart(at_ms)
+        elif status is JobStatus.RESTARTING and self._region_terminated():
+            self._commands += self.hosts.tasks_ended(self.failures.restart_causes[-1], at_ms)
+            if self._restart_due and self.hosts.delays_restart(self._region, at_ms):
+                self._restart_due = False
+                self._commands.append(StartTimer(self._restart_timer(), LAST_RESTART_POLL_MS))
+            elif self._restart_due:
+                self._restart(at_ms)
 
     def _end(self, status: JobStatus, at_ms: int) -> None:
         self._respond_to_rescaling("the job has ended")
         self._commands += self._coordinators.end()
         self._enter(status, at_ms)
-        self._commands += self._slots.release()
+        self._commands += self._slots.release() + self.hosts.end()
         if self.checkpoints is not None:
             keep = is_retained_on_termination(status, self.checkpoints.settings.retention)
             directory = self.checkpoints.settings.directory
@@ -476,7 +493,7 @@ class JobMaster:
                 self._commands += self._operator_events.notify_failed(subtask)
             failed += self._slots.lost(allocation_id, event.reason, event.at_ms)
         if failed:
-            self._failed(record_of(event.reason, event.at_ms, failed[0]), failed)
+            self._failed(record_of(event.reason, event.at_ms, failed[0], event.host), failed)
         self._settle(event.at_ms)
 
     def _task_reported(self, event: TaskReported) -> None:
@@ -569,6 +586,8 @@ class JobMaster:
             self._fail(record)
             return
         self.failures.add(record, self.status)
+        is_last = self._strategy.is_exhausted
+        self.hosts.restart_began(decision.delay_ms, record.at_ms, is_last=is_last)
         self._begin_restart(record, decision.delay_ms, self._region_to_restart(tasks))
 
     def _region_to_restart(self, tasks: Iterable[ExecutionVertex]) -> list[ExecutionVertex] | None:
@@ -624,6 +643,7 @@ class JobMaster:
         if region is None:
             self._operator_events = OperatorEvents(self.executions)
         self._enter(JobStatus.RUNNING, at_ms)
+        self._commands += self.hosts.leave(region, at_ms)
         self._run(at_ms, region)
 
     def _restart_timer(self) -> TimerKey:
@@ -725,7 +745,8 @@ class JobMaster:
                 case FailJob():
                     self.failures.late = frozenset(outcome.late)
                     reason = failure("CheckpointError", outcome.reason)
-                    self._failed(record_of(reason, at_ms, None))
+                    culprit = self.hosts.culprit(outcome.late or (outcome.declined_by,))
+                    self._failed(record_of(reason, at_ms, culprit))
                     self._settle(at_ms)
                 case _:
                     self._commands.append(outcome)

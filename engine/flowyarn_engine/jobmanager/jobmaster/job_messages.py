@@ -8,6 +8,11 @@ from msgspec import Struct
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn_engine.checkpoint.messages import Savepoint, SavepointEnded
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import (
+    ExclusionDue,
+    ExclusionEnded,
+    HostExcluded,
+)
 from flowyarn_engine.jobmanager.jobmaster.slot_pool import ReleaseSlots, RenewSlots, RequestSlots
 from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageAction, StorageResponse
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -67,11 +72,12 @@ class SlotArrived(Struct, frozen=True):
 
 
 class SlotsLost(Struct, frozen=True):
-    """One or more slots were lost or rejected for the same reason."""
+    """One or more slots on `host` were lost or rejected for the same reason."""
 
     allocation_ids: tuple[str, ...]
     reason: pb.Failure
     at_ms: int
+    host: str = ""
 
 
 class TaskReported(Struct, frozen=True):
@@ -174,6 +180,7 @@ JobEvent = (
     | CoordinatorsEnded
     | DeploymentDue
     | RestartDue
+    | ExclusionDue
 )
 
 # ----------------------------------------------------------------------------------- commands
@@ -190,6 +197,19 @@ class ToTaskManager(Struct, frozen=True):
     resource_id: str
     message: pb.ToTaskManager
     if_leader: bool = False
+
+
+class AvoidHosts(Struct, frozen=True):
+    """Prefer other hosts to `hosts` for the job's slots, from now on.
+
+    Attributes:
+        slots: The total number of slots that the job wants on other hosts, for which TaskManagers
+            should be started. 0 if none should be started.
+    """
+
+    job_id: str
+    hosts: frozenset[str] = frozenset()
+    slots: int = 0
 
 
 class StatusChanged(Struct, frozen=True):
@@ -263,6 +283,9 @@ JobCommand = (
     RequestSlots
     | RenewSlots
     | ReleaseSlots
+    | AvoidHosts
+    | HostExcluded
+    | ExclusionEnded
     | ToTaskManager
     | StatusChanged
     | JobEnded

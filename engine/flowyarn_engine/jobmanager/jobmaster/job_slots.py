@@ -20,6 +20,7 @@ from flowyarn_engine.jobmanager.jobmaster.slot_pool import (
     SlotGone,
     SlotOffered,
     SlotPool,
+    SlotsAbandoned,
     SlotsComplete,
     SlotsNotNeeded,
     SlotsRequired,
@@ -89,6 +90,17 @@ class JobSlots:
                 failed.append(subtask)
         self._pool.handle(SlotGone(allocation_id))
         return failed
+
+    def by_host(self, keys: Iterable[SlotKey]) -> tuple[dict[str, list[SlotKey]], int]:
+        """Return the slots among `keys` by host, and the number that have yet to be requested."""
+        by_host: dict[str | None, list[SlotKey]] = {}
+        for key in keys:
+            by_host.setdefault(self._pool.host(key), []).append(key)
+        return {host: slots for host, slots in by_host.items() if host}, len(by_host.get(None, ()))
+
+    def abandon(self, keys: Iterable[SlotKey]) -> list[JobCommand]:
+        """Release slots whose tasks have ended. The next `require` requests them again."""
+        return self._handle_pool_commands(self._pool.handle(SlotsAbandoned(tuple(keys))))
 
     def release(self) -> list[JobCommand]:
         """Release all slots and cancel all requests. Call this only while no task runs."""

@@ -47,6 +47,11 @@ class RestartStrategy(Protocol):
         """
         ...
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether another failure right after the latest one would fail the job."""
+        ...
+
 
 class RepeatedFailureDetector:
     """Detects recurring failures that a restart cannot fix.
@@ -84,6 +89,8 @@ class RepeatedFailureDetector:
 class NoRestart:
     """Fails the job immediately. This is the default for jobs without checkpointing."""
 
+    is_exhausted = True
+
     def handle(self, event: TaskFailed) -> Decision:
         """Fail the job."""
         return RestartLimitReached("restart-strategy.type is none")
@@ -105,6 +112,11 @@ class FixedDelay:
             )
         self._used += 1
         return Restart(self._delay_ms)
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether no attempts remain."""
+        return self._used >= self._attempts
 
 
 class FailureRate:
@@ -129,6 +141,11 @@ class FailureRate:
                 "(restart-strategy.failure-rate.max-failures-per-interval)"
             )
         return Restart(self._delay_ms)
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the interval contains the maximum number of failures."""
+        return len(self._failures) >= self._max_failures
 
 
 class ExponentialDelay:
@@ -175,3 +192,8 @@ class ExponentialDelay:
         self._backoff_ms = min(float(self._max_ms), self._backoff_ms * self._multiplier)
         self._quiet_until_ms = event.at_ms + delay_ms + self._reset_ms
         return Restart(delay_ms)
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the attempts are limited and none remain."""
+        return self._attempts is not None and self._used >= self._attempts

@@ -47,6 +47,12 @@ class SlotGone(Struct, frozen=True):
     allocation_id: str
 
 
+class SlotsAbandoned(Struct, frozen=True):
+    """The job gives up these slots, so that its restart requests them again on other hosts."""
+
+    keys: tuple[SlotKey, ...]
+
+
 class SlotsNotNeeded(Struct, frozen=True):
     """The job no longer needs any slots."""
 
@@ -77,7 +83,7 @@ class SlotsComplete(Struct, frozen=True):
     """All required slots are available, so the tasks can be deployed."""
 
 
-PoolEvent = SlotsRequired | SlotOffered | SlotGone | SlotsNotNeeded
+PoolEvent = SlotsRequired | SlotOffered | SlotGone | SlotsAbandoned | SlotsNotNeeded
 PoolCommand = RequestSlots | RenewSlots | ReleaseSlots | SlotsComplete
 
 # --------------------------------------------------------------------------------------- slot pool
@@ -145,6 +151,8 @@ class SlotPool:
                     self._awaited |= {self.key(event.allocation_id)} & self._required
                 self._discard(event.allocation_id)
                 return []
+            case SlotsAbandoned():
+                return self._release([self._slots[key] for key in event.keys])
             case SlotsNotNeeded():
                 self._required, self._awaited = set(), set()
                 return self._release(list(self._slots.values()))
@@ -153,6 +161,11 @@ class SlotPool:
         """Return the active slot for `key`, or None."""
         slot = self._slots.get(key)
         return slot if slot is not None and slot.state is SlotState.ACTIVE else None
+
+    def host(self, key: SlotKey) -> str | None:
+        """Return the host of a slot, "" if it was never offered, or None if it is not requested."""
+        slot = self._slots.get(key)
+        return None if slot is None else slot.host
 
     def addresses(self) -> dict[SlotKey, pb.DataAddress]:
         """Return the data addresses of the active slots."""

@@ -22,12 +22,13 @@ from flowyarn_engine.checkpoint.history import CheckpointHistory, CheckpointReco
 from flowyarn_engine.checkpoint.retained import is_retained_on_termination
 from flowyarn_engine.graph.job_file import APPLIED
 from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
-from flowyarn_engine.jobmanager.jobmaster.diagnosis import Finding, dead_letters
+from flowyarn_engine.jobmanager.jobmaster.diagnosis import Finding, dead_letters, excluded_hosts
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import (
     Execution,
     ExecutionJobVertex,
     ExecutionVertex,
 )
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import Exclusion
 from flowyarn_engine.jobmanager.jobmaster.job_failures import raised_at
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
@@ -215,6 +216,7 @@ class JobView(JobSummary, frozen=True):
         waiting: A one-line description of what the job is waiting for, or an empty string.
         plan_json: The "plan" field of the REST response.
         trend: The metric samples of the last hour, oldest first.
+        exclusions: The hosts that the job avoids.
     """
 
     batch: bool
@@ -227,6 +229,7 @@ class JobView(JobSummary, frozen=True):
     configuration: dict[str, str]
     cancel_on_client_exit: bool
     trend: tuple[Point, ...]
+    exclusions: tuple[Exclusion, ...] = ()
 
 
 class TaskManagerView(Struct, frozen=True):
@@ -350,7 +353,9 @@ def job_summary(master: JobMaster, now_ms: int) -> JobSummary:
             (cause.message for cause in reversed(causes) if cause.error_class == RESCALING), ""
         ),
         checkpoints=_checkpoints(master),
-        findings=tuple(dead_letters(master.dead_letter, end)) if is_terminal else master.findings,
+        findings=tuple(dead_letters(master.dead_letter, end))
+        if is_terminal
+        else (*excluded_hosts(master.hosts.exclusions, now_ms), *master.findings),
         applied=master.graph.configuration.get(APPLIED, ""),
     )
 
@@ -389,6 +394,7 @@ def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
         configuration=dict(graph.configuration),
         cancel_on_client_exit=graph.cancel_on_client_exit,
         trend=tuple(master.trend.points),
+        exclusions=master.hosts.exclusions,
     )
 
 

@@ -8,12 +8,13 @@ stops them based on `missing_slots` and on which TaskManagers are idle.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from enum import Enum
 from itertools import repeat
 
 from msgspec import Struct, field
 
+from flowyarn_engine.jobmanager.resourcemanager.workers import Relocation
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
 
@@ -65,6 +66,17 @@ class SlotsReleased(Struct, frozen=True):
 
     allocation_ids: tuple[str, ...]
     reason: str
+
+
+class HostsAvoided(Struct, frozen=True):
+    """A job prefers other hosts to `hosts`, and wants `slots` slots on those other hosts in total.
+
+    The event replaces the job's previous preference.
+    """
+
+    job_id: str
+    hosts: frozenset[str]
+    slots: int
 
 
 class SlotAllocated(Struct, frozen=True):
@@ -126,11 +138,12 @@ class OfferSlot(Struct, frozen=True):
 
 
 class SlotsGone(Struct, frozen=True):
-    """Notify a job that slots were lost or that their allocation was rejected."""
+    """Notify a job that slots on `host` were lost or that their allocation was rejected."""
 
     job_id: str
     allocation_ids: tuple[str, ...]
     reason: pb.Failure
+    host: str = ""
 
 
 class FailRequests(Struct, frozen=True):
@@ -170,6 +183,7 @@ ResourceEvent = (
     | SlotsRequested
     | SlotsRenewed
     | SlotsReleased
+    | HostsAvoided
     | SlotAllocated
     | SlotEnded
     | RequestTimedOut
@@ -246,6 +260,7 @@ class ResourceManager:
         self._pending: dict[str, list[str]] = {}
         #: Job id -> the number of slots that the job will ask for.
         self._expected: dict[str, int] = {}
+        self._avoided: dict[str, HostsAvoided] = {}
         self._reported_missing_slots = 0
 
     def handle(self, event: ResourceEvent) -> list[ResourceCommand]:
@@ -269,6 +284,11 @@ class ResourceManager:
                 commands = self._renew(event.allocation_ids)
             case SlotsReleased():
                 commands = self._release(event.allocation_ids, event.reason)
+            case HostsAvoided():
+                self._avoided.pop(event.job_id, None)
+                if event.hosts:
+                    self._avoided[event.job_id] = event
+                commands = []
             case SlotAllocated():
                 # The slot was already subtracted from the free slots when it was assigned to the
                 # job. No capacity changes here, so skip `_serve`.
@@ -281,21 +301,33 @@ class ResourceManager:
 
     # ------------------------------------------------------------------------------------- queries
 
-    def free_slots(self) -> int:
-        """Return the number of free slots across all TaskManagers."""
-        return sum(manager.free for manager in self.task_managers.values())
+    def free_slots(self, avoided: Collection[str] = ()) -> int:
+        """Return the number of free slots across all TaskManagers, except on `avoided` hosts."""
+        managers = self.task_managers.values()
+        return sum(manager.free for manager in managers if manager.info.host not in avoided)
 
     def total_slots(self) -> int:
         """Return the total number of slots across all TaskManagers."""
         return sum(manager.info.slots for manager in self.task_managers.values())
 
-    def slots_of(self, job_id: str) -> int:
-        """Return the number of slots allocated to a job, excluding slots being freed."""
+    def slots_of(self, job_id: str, avoided: Collection[str] = ()) -> int:
+        """Return the number of a job's slots, except those being freed or on `avoided` hosts."""
         return sum(
             allocation.job_id == job_id and allocation.state is not AllocationState.FREEING
             for manager in self.task_managers.values()
+            if manager.info.host not in avoided
             for allocation in manager.allocations.values()
         )
+
+    def relocation(self) -> Relocation:
+        """Return the slots that jobs need in order to leave the hosts that they avoid."""
+        hosts: frozenset[str] = frozenset()
+        slots = 0
+        for job in self._avoided.values():
+            if (displaced := job.slots - self.slots_of(job.job_id, job.hosts)) > 0:
+                hosts |= job.hosts
+                slots += displaced
+        return Relocation(hosts, slots, self.free_slots(hosts) if slots else 0)
 
     def missing_slots(self) -> int:
         """Return how many more slots jobs need than are currently free.
@@ -343,7 +375,8 @@ class ResourceManager:
         for allocation_id, allocation in manager.allocations.items():
             if allocation.state is not AllocationState.FREEING:
                 by_job.setdefault(allocation.job_id, []).append(allocation_id)
-        return [SlotsGone(job_id, tuple(ids), reason) for job_id, ids in by_job.items()]
+        host = manager.info.host
+        return [SlotsGone(job_id, tuple(ids), reason, host) for job_id, ids in by_job.items()]
 
     def _renew(self, allocation_ids: Iterable[str]) -> list[ResourceCommand]:
         """Start a new process in each of the given slots, for a job that is restarting.
@@ -408,8 +441,8 @@ class ResourceManager:
         if not manager.allocations:
             commands.append(TaskManagerIdle(event.resource_id))
         if allocation.state is not AllocationState.FREEING:
-            slots_lost = SlotsGone(allocation.job_id, (event.allocation_id,), event.reason)
-            commands.append(slots_lost)
+            lost = (event.allocation_id,)
+            commands.append(SlotsGone(allocation.job_id, lost, event.reason, manager.info.host))
         return commands
 
     def _serve(self) -> list[ResourceCommand]:
@@ -423,7 +456,7 @@ class ResourceManager:
             if len(pending) > free:
                 continue
             free -= len(pending)
-            for allocation_id, manager in zip(pending, self._places(), strict=False):
+            for allocation_id, manager in zip(pending, self._places(job_id), strict=False):
                 if not manager.allocations:
                     commands.append(TaskManagerUsed(manager.info.resource_id))
                 manager.allocations[allocation_id] = Allocation(job_id)
@@ -435,13 +468,17 @@ class ResourceManager:
             commands.append(TaskManagersRequired(missing))
         return commands
 
-    def _places(self) -> Iterator[RegisteredTaskManager]:
+    def _places(self, job_id: str) -> Iterator[RegisteredTaskManager]:
         """Yield each TaskManager once per free slot, in the order in which slots are allocated.
 
         Each TaskManager is filled before the next, because colocated slots exchange records more
-        cheaply.
+        cheaply. The hosts that the job avoids come last, after those that other jobs avoid.
         """
-        for manager in self.task_managers.values():
+        own = self._avoided[job_id].hosts if job_id in self._avoided else frozenset()
+        suspect = {host for job in self._avoided.values() for host in job.hosts}
+        for manager in sorted(
+            self.task_managers.values(), key=lambda m: (m.info.host in own, m.info.host in suspect)
+        ):
             yield from repeat(manager, manager.free)
 
     def _timed_out(

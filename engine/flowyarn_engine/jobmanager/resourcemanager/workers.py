@@ -9,11 +9,17 @@ The caller passes each event to `Workers.handle`. After processing all consequen
 calls `Workers.settle`, which requests missing workers and cancels surplus requests. This state
 machine does no I/O and reads no clock, because the events carry timestamps. Standalone and embedded
 clusters have no resource framework and do not use this module.
+
+A job that wants to leave a host (`Relocation`) causes requests for *spare* workers on other hosts.
+skein cannot restrict a single YARN request to certain nodes, so a spare may land on an avoided
+host. It is then *held*, so that it occupies that node while more spares are requested, and is
+released when the search ends. Spares never delay the workers that waiting jobs need.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Collection
 from enum import Enum
 
 from msgspec import Struct, field
@@ -26,6 +32,8 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 REGISTRATION_TIMER = "worker-registration"
 IDLE_TIMER = "worker-idle"
 RETRY_TIMER: TimerKey = ("worker-retry", "")
+#: The key of the timer that ends the pause after a futile search for another node.
+SEARCH_TIMER: TimerKey = ("worker-search", "")
 
 #: The window in which failed TaskManager starts are counted (ms). It is one minute, because
 #: resourcemanager.start-worker.max-failure-rate is specified in failures per minute.
@@ -40,6 +48,13 @@ NODE_REJECTIONS_MAX = 3
 #: The time that a TaskManager left running by the previous JobManager has to register with this
 #: JobManager before it is replaced (ms).
 ADOPTION_TIMEOUT_MS = 30_000
+#: The search for another node pauses for `SEARCH_PAUSE_MS` after `MISPLACED_MAX` spares in a row
+#: have landed on avoided hosts. The number of requests doubles, so this takes about five rounds.
+MISPLACED_MAX = 32
+SEARCH_PAUSE_MS = 300_000
+#: A request counts as stuck once a reason for its delay has been reported for this long (ms).
+#: Kubernetes briefly reports a reason for every new pod.
+STUCK_AFTER_MS = 1_000
 
 # ------------------------------------------------------------------------------------- events
 
@@ -64,9 +79,10 @@ class WorkerEnded(Struct, frozen=True):
 
 
 class WorkerRegistered(Struct, frozen=True):
-    """A worker's TaskManager has joined the cluster."""
+    """A worker's TaskManager has joined the cluster from `host`."""
 
     worker_id: str
+    host: str = ""
 
 
 class WorkerLost(Struct, frozen=True):
@@ -96,6 +112,28 @@ class WorkersWait(Struct, frozen=True):
     reason: str
 
 
+class NodesCounted(Struct, frozen=True):
+    """YARN reports the number of its active nodes."""
+
+    nodes: int
+
+
+class Relocation(Struct, frozen=True):
+    """The demand of the jobs that want to leave `hosts`.
+
+    Attributes:
+        slots: The number of slots that the jobs need on other hosts.
+        free: The number of free slots on other hosts.
+    """
+
+    hosts: frozenset[str] = frozenset()
+    slots: int = 0
+    free: int = 0
+
+
+NO_RELOCATION = Relocation()
+
+
 class WorkerTimer(Struct, frozen=True):
     """A timer started by `Workers` has fired."""
 
@@ -107,9 +145,16 @@ class WorkerTimer(Struct, frozen=True):
 
 
 class RequestWorker(Struct, frozen=True):
-    """Ask YARN or Kubernetes for a container to run TaskManager `worker_id`."""
+    """Ask YARN or Kubernetes for a container to run TaskManager `worker_id`.
+
+    Attributes:
+        avoided: The hosts to which other hosts are preferred.
+        is_spare: Whether the container is useful only on another host.
+    """
 
     worker_id: str
+    avoided: frozenset[str] = frozenset()
+    is_spare: bool = False
 
 
 class ReleaseWorker(Struct, frozen=True):
@@ -127,6 +172,7 @@ WorkerEvent = (
     | WorkerIdle
     | WorkerUsed
     | WorkersWait
+    | NodesCounted
     | WorkerTimer
 )
 WorkerCommand = RequestWorker | ReleaseWorker | StartTimer | StopTimer
@@ -186,6 +232,10 @@ class Worker(Struct, eq=False):
     state: WorkerState = WorkerState.REQUESTED
     host: str = ""
     idle: bool = False
+    #: Whether the worker was requested for a relocation, and no job has used it yet.
+    is_spare: bool = False
+    #: Whether the worker is a spare that landed on an avoided host.
+    is_misplaced: bool = False
 
     def enter(self, state: WorkerState) -> None:
         """Transition to `state`. All state changes must use this method."""
@@ -230,6 +280,12 @@ class Workers:
         self._paused_until_ms: int | None = None
         self._node_rejections = 0
         self._framework_reason = ""
+        #: The number of nodes in the cluster, or None if the framework does not report it.
+        self.nodes: int | None = None
+        self._relocation = NO_RELOCATION
+        #: The number of spares in a row that landed on avoided hosts.
+        self._misplaced = 0
+        self._waits_since_ms: int | None = None
 
     def begin(self) -> list[WorkerCommand]:
         """Start the registration timeouts of workers taken over from the previous JobManager."""
@@ -241,6 +297,9 @@ class Workers:
         if isinstance(event, WorkersWait):
             self._framework_reason = event.reason
             return []
+        if isinstance(event, NodesCounted):
+            self.nodes = event.nodes
+            return []
         if isinstance(event, WorkerTimer):
             return self._timer_fired(event)
         worker = self.workers.get(event.worker_id)
@@ -250,6 +309,7 @@ class Workers:
             case WorkerAllocated():
                 return self._allocated(worker, event.host, event.at_ms)
             case WorkerRegistered():
+                worker.host = event.host or worker.host
                 return self._registered(worker)
             case WorkerLost():
                 return self._release(worker, "its TaskManager was lost")
@@ -259,32 +319,39 @@ class Workers:
                 worker.idle = True
                 return [self._idle_timer(worker)]
             case WorkerUsed():
-                worker.idle = False
+                worker.idle = worker.is_spare = False
                 return [StopTimer((IDLE_TIMER, worker.id))]
 
-    def settle(self, missing_slots: int, at_ms: int) -> list[WorkerCommand]:
+    def settle(
+        self, missing_slots: int, at_ms: int, relocation: Relocation = NO_RELOCATION
+    ) -> list[WorkerCommand]:
         """Request missing workers, or cancel requests that are no longer needed.
 
         Args:
             missing_slots: The number of slots that jobs are waiting for, in excess of the free
                 slots.
             at_ms: The current time.
+            relocation: The slots that jobs need in order to leave bad hosts.
         """
-        self._missing = missing_slots
-        pending = self._pending()
+        self._missing, self._relocation = missing_slots, relocation
+        if not self._framework_reason:
+            self._waits_since_ms = None
+        elif self._waits_since_ms is None:
+            self._waits_since_ms = at_ms
         needed = max(-(-missing_slots // self.settings.slots), self._below_minimum())
-        capacity = self._remaining_capacity()
-        if (
-            self._paused_until_ms is None
-            and (shortfall := min(needed - len(pending), capacity)) > 0
-        ):
-            return [self._request() for _ in range(shortfall)]
-        waiting = [worker for worker in pending if worker.state is WorkerState.REQUESTED]
-        surplus = min(len(pending) - needed, len(waiting))
-        commands: list[WorkerCommand] = []
-        for worker in waiting[len(waiting) - max(0, surplus) :]:
-            commands += self._release(worker, "it is no longer needed")
-        return commands
+        lacking = self._spares_lacking()
+        commands = self._release_held(lacking > 0) if needed <= 0 else []
+        # A request for a spare may never be fulfilled, so it does not count toward `needed`.
+        spares = [worker for worker in self._waiting() if worker.is_spare]
+        regular = [worker for worker in self._waiting() if not worker.is_spare]
+        regular_count = max(0, needed - (len(self._pending()) - len(spares) - len(regular)))
+        room = self._remaining_capacity() + len(spares) + len(regular)
+        # Each held spare adds a request, which doubles their number in every round.
+        extra = min(len(self._held()), MISPLACED_MAX - self._misplaced - 1) if lacking else 0
+        spare_count = min(lacking + extra, room) - regular_count
+        commands += self._cancel(regular, regular_count) + self._cancel(spares, spare_count)
+        commands += self._request(regular_count - len(regular), is_spare=False)
+        return commands + self._request(spare_count - len(spares), is_spare=True)
 
     # ------------------------------------------------------------------------------------- queries
 
@@ -302,6 +369,16 @@ class Workers:
         if self.settings.slots_max is None:
             return None
         return (max(0, self._remaining_capacity()) + len(self._pending())) * self.settings.slots
+
+    def expects_worker_outside(self, avoided: Collection[str], at_ms: int) -> bool:
+        """Return whether a worker is starting outside `avoided`, or can probably be obtained."""
+        if self._starting_outside(avoided):
+            return True
+        waiting = self._waiting()
+        since_ms = self._waits_since_ms
+        is_stuck = bool(waiting) and since_ms is not None and at_ms - since_ms >= STUCK_AFTER_MS
+        has_room = bool(waiting) or self._remaining_capacity() > 0
+        return self._may_search(avoided) and has_room and not is_stuck
 
     def waiting_reason(self) -> str:
         """Explain why no TaskManager has supplied the missing slots yet, or return "".
@@ -344,11 +421,54 @@ class Workers:
             return 1 << 30
         return self.settings.slots_max // self.settings.slots - len(self.workers)
 
-    def _request(self) -> RequestWorker:
-        self._number += 1
-        worker = Worker(f"{self.settings.prefix}{self._number}")
-        self.workers[worker.id] = worker
-        return RequestWorker(worker.id)
+    def _waiting(self) -> list[Worker]:
+        return [worker for worker in self._pending() if worker.state is WorkerState.REQUESTED]
+
+    def _starting_outside(self, avoided: Collection[str]) -> int:
+        return sum(
+            worker.state is WorkerState.ALLOCATED and worker.host not in avoided
+            for worker in self.workers.values()
+        )
+
+    def _may_search(self, avoided: Collection[str]) -> bool:
+        has_other_nodes = self.nodes is None or self.nodes > len(avoided)
+        return has_other_nodes and self._misplaced < MISPLACED_MAX
+
+    def _held(self) -> list[Worker]:
+        return [w for w in self.workers.values() if w.is_spare and w.is_misplaced]
+
+    def _spares_lacking(self) -> int:
+        """Return how many more containers the relocation needs on other hosts."""
+        relocation = self._relocation
+        if not self._may_search(relocation.hosts):
+            return 0
+        needed = -(-(relocation.slots - relocation.free) // self.settings.slots)
+        return max(0, needed - self._starting_outside(relocation.hosts))
+
+    def _release_held(self, is_searching: bool) -> list[WorkerCommand]:
+        """Release the held spares if the search has ended or they leave it no room."""
+        is_blocked = self._framework_reason if self._waiting() else self._remaining_capacity() <= 0
+        if is_searching and not is_blocked:
+            return []
+        commands: list[WorkerCommand] = []
+        for worker in self._held():
+            if worker.state is WorkerState.ALLOCATED or self._below_minimum() < 0:
+                commands += self._release(worker, f"a TaskManager is not needed on {worker.host}")
+        return commands
+
+    def _cancel(self, waiting: list[Worker], keep: int) -> list[WorkerCommand]:
+        surplus = waiting[max(0, keep) :]
+        return [c for worker in surplus for c in self._release(worker, "it is no longer needed")]
+
+    def _request(self, count: int, *, is_spare: bool) -> list[WorkerCommand]:
+        commands: list[WorkerCommand] = []
+        if self._paused_until_ms is None:
+            for _ in range(min(count, self._remaining_capacity())):
+                self._number += 1
+                worker = Worker(f"{self.settings.prefix}{self._number}", is_spare=is_spare)
+                self.workers[worker.id] = worker
+                commands.append(RequestWorker(worker.id, self._relocation.hosts, is_spare))
+        return commands
 
     def _release(self, worker: Worker, reason: str) -> list[WorkerCommand]:
         return [*self._discard(worker), ReleaseWorker(worker.id, reason)]
@@ -360,7 +480,7 @@ class Workers:
         return [StopTimer((IDLE_TIMER, worker.id))] if worker.idle else []
 
     def _allocated(self, worker: Worker, host: str, at_ms: int) -> list[WorkerCommand]:
-        worker.host = host
+        worker.host = worker.host or host
         if worker.state is not WorkerState.REQUESTED:
             return []
         if self._failures.bad_node(host, at_ms) and self._node_rejections < NODE_REJECTIONS_MAX:
@@ -369,10 +489,19 @@ class Workers:
         self._node_rejections = 0
         worker.enter(WorkerState.ALLOCATED)
         timeout_ms = self.settings.registration_timeout_ms
-        return [StartTimer((REGISTRATION_TIMER, worker.id), timeout_ms)]
+        return [StartTimer((REGISTRATION_TIMER, worker.id), timeout_ms), *self._placed(worker)]
+
+    def _placed(self, worker: Worker) -> list[WorkerCommand]:
+        """Count a spare whose host has just become known toward the limit of the search."""
+        worker.is_misplaced = worker.is_spare and worker.host in self._relocation.hosts
+        if not worker.is_spare or self._misplaced >= MISPLACED_MAX:
+            return []
+        self._misplaced = self._misplaced + 1 if worker.is_misplaced else 0
+        is_futile = self._misplaced == MISPLACED_MAX
+        return [StartTimer(SEARCH_TIMER, SEARCH_PAUSE_MS)] if is_futile else []
 
     def _registered(self, worker: Worker) -> list[WorkerCommand]:
-        commands: list[WorkerCommand] = []
+        commands = self._placed(worker) if worker.state is WorkerState.REQUESTED else []
         if worker.state is WorkerState.ALLOCATED:
             commands.append(StopTimer((REGISTRATION_TIMER, worker.id)))
         worker.enter(WorkerState.REGISTERED)
@@ -400,6 +529,9 @@ class Workers:
         if event.key == RETRY_TIMER:
             self._paused_until_ms = None
             return []
+        if event.key == SEARCH_TIMER:
+            self._misplaced = 0
+            return []
         worker = self.workers.get(worker_id)
         if worker is None:
             return []
@@ -418,9 +550,16 @@ class Workers:
         """Release a worker whose idle timeout has expired, unless it is still needed.
 
         The worker is needed if a job is waiting for slots, or if releasing it would leave fewer
-        workers than `settings.minimum`. Its idle timer is then restarted.
+        workers than `settings.minimum`, or too few slots for a relocation. Its idle timer is then
+        restarted.
         """
-        if self._missing or self._below_minimum() >= 0:
+        relocation = self._relocation
+        is_destination = (
+            relocation.slots > 0
+            and worker.host not in relocation.hosts
+            and relocation.free - self.settings.slots < relocation.slots
+        )
+        if self._missing or is_destination or self._below_minimum() >= 0:
             return [self._idle_timer(worker)]
         seconds = self.settings.idle_timeout_ms / 1000
         reason = f"idle for {seconds:g} s (resourcemanager.taskmanager-timeout)"

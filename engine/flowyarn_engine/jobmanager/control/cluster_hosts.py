@@ -1,0 +1,37 @@
+"""The answers to a job's questions about the hosts that it could move to."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from flowyarn_engine.jobmanager.resourcemanager.resource_manager import ResourceManager
+from flowyarn_engine.jobmanager.resourcemanager.workers import Workers
+
+
+class ResourceView:
+    """The `ClusterHosts` (jobmaster/job_hosts.py) of a control plane."""
+
+    def __init__(
+        self, resources: ResourceManager, workers: Workers | None, heartbeat_timeout_ms: int
+    ) -> None:
+        self._resources = resources
+        self._workers = workers
+        # A partition is noticed after the timeout. The tasks' cancellation can take another one.
+        self.detection_ms = 2 * heartbeat_timeout_ms
+
+    def count(self, known: Collection[str]) -> int | None:
+        """Return the number of hosts, including those in `known`, or None if it is unknown."""
+        hosts = {manager.info.host for manager in self._resources.task_managers.values()}
+        seen = len(hosts.union(known))
+        if self._workers is None:
+            return seen
+        nodes = self._workers.nodes
+        return None if nodes is None else max(nodes, seen)
+
+    def free_slots(self, job_id: str, avoided: Collection[str]) -> int:
+        """Return the number of further slots outside `avoided` that a job would get at once."""
+        return self._resources.free_slots(avoided) - self._resources.pending_slots(job_id)
+
+    def expects_slots(self, avoided: Collection[str], at_ms: int) -> bool:
+        """Return whether a new TaskManager outside `avoided` can be expected soon."""
+        return self._workers is not None and self._workers.expects_worker_outside(avoided, at_ms)

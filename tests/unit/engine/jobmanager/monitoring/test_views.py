@@ -37,7 +37,7 @@ def running() -> cp.ControlPlane:
     offer = pb.SlotOffer(
         allocation_id=allocate.allocation_id, address=pb.DataAddress(host="127.0.0.1")
     )
-    [deploy] = deliver(30, pb.ToJobManager(slot_allocated=pb.SlotAllocated(offer=offer)))
+    *_, deploy = deliver(30, pb.ToJobManager(slot_allocated=pb.SlotAllocated(offer=offer)))
     assert isinstance(deploy, cp.Send)
     attempt = deploy.message.deploy_tasks.tasks[0].attempt
     state = pb.TaskState(attempt=attempt, state=pb.RUNNING)

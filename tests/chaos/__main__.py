@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
+from typing import Any
 
 from hosts import missing_requirements
 from requirements import UNAVAILABLE
@@ -21,6 +22,7 @@ from tests.chaos.mirror_trial import Environment, MirrorTrial
 from tests.chaos.network_stalls import Stall, summary
 from tests.chaos.network_standalone import StandaloneNetworkTrial
 from tests.chaos.network_trial import FAULTS_PER_RUN, HEARTBEAT_TIMEOUT_S, NetworkTrial
+from tests.chaos.network_yarn import YarnNetworkTrial
 from tests.chaos.reboots import RebootTrial
 from tests.chaos.trial import Trial
 
@@ -86,7 +88,15 @@ def main() -> int:
         help="run the cluster on separate hosts, inject partitions, one-way drops, resets and "
         "delays, and limit the stall after each fault; needs root",
     )
+    parser.add_argument(
+        "--yarn",
+        action="store_true",
+        help="with --network, run only on YARN, with HDFS and Kafka; by default, standalone and "
+        "YARN runs alternate",
+    )
     options = parser.parse_args()
+    if options.yarn and not options.network:
+        parser.error("--yarn requires --network")
     if options.faults and options.calm:
         parser.error("--faults cannot be combined with --calm")
     if options.planted and not options.mirror:
@@ -95,6 +105,12 @@ def main() -> int:
         parser.exit(UNAVAILABLE, f"error: --network {missing}\n")
     with ExitStack() as stack:
         return _run_trials(options, Environment(stack))
+
+
+def _network_trial(seed: int, *, only_yarn: bool, **settings: Any) -> NetworkTrial:
+    """Return a run on YARN for every second seed, so that a seed identifies its run."""
+    kind = YarnNetworkTrial if only_yarn or seed % 2 == 0 else StandaloneNetworkTrial
+    return kind(seed, **settings)
 
 
 def _run_trials(options: argparse.Namespace, environment: Environment) -> int:
@@ -113,7 +129,7 @@ def _run_trials(options: argparse.Namespace, environment: Environment) -> int:
     if options.masters:
         kind = partial(MasterTrial, hadoop=options.hadoop)
     if options.network:
-        kind = StandaloneNetworkTrial
+        kind = partial(_network_trial, only_yarn=options.yarn)
     wrong, faults = [], 0
     stalls: list[Stall] = []
     fault_kinds: Counter[str] = Counter()

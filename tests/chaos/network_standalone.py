@@ -25,7 +25,7 @@ _PARTITIONS: Final = 3
 
 
 class StandaloneNetworkTrial(NetworkTrial):
-    """A run on three TaskManagers. With an even seed, one of them is spare.
+    """A run on three TaskManagers. With some seeds, one of them is spare.
 
     The job commits to Kafka and to files on HDFS, which also stores the jobs and the checkpoints.
     """
@@ -49,7 +49,7 @@ class StandaloneNetworkTrial(NetworkTrial):
         self._zookeeper = cluster.zookeeper
         self._start_probes()
 
-        parallelism, topic = 2 + self.seed % 2, kafka.new_topic(_PARTITIONS)
+        parallelism, topic = 2 + self.seed // 2 % 2, kafka.new_topic(_PARTITIONS)
         addresses = {host.name: host.address for host in hdfs.hosts}
         self._job = cluster.submit(
             parallelism,

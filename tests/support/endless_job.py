@@ -98,6 +98,15 @@ class Count(KeyedProcessFunction):
         yield f"{source} {number} {count} {emitted_ms}"
 
 
+def read_kafka(env: StreamExecutionEnvironment, servers: str, topic: str) -> DataStream:
+    from flowyarn.datastream.connectors.kafka import KafkaSource
+
+    source = KafkaSource.builder().set_bootstrap_servers(servers).set_topics(topic)
+    source.set_group_id(topic).set_value_only_deserializer(SimpleStringSchema())
+    lines = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "numbers")
+    return lines.map(lambda line: (*map(int, line.split()), ""))
+
+
 def write_files(lines: DataStream, url: str) -> None:
     sink = file_system.FileSink.for_row_format(url, Encoder.simple_string_encoder())
     sink.with_rolling_policy(file_system.RollingPolicy.on_checkpoint_rolling_policy())
@@ -127,16 +136,22 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--sources", type=int, required=True, help="parallelism of the source")
     parser.add_argument("--padding", type=int, default=0, help="extra bytes per shuffled record")
+    parser.add_argument(
+        "--input", nargs=2, metavar=("SERVERS", "TOPIC"), help="read `source number emitted_ms`"
+    )
     parser.add_argument("--files", metavar="URL", help="commit files to this directory")
     parser.add_argument("--kafka", nargs=2, metavar=("SERVERS", "TOPIC"), help="commit to a topic")
     parser.add_argument("--log", metavar="PATH", help="append to a file, without checkpoints")
     options = parser.parse_args()
 
     env = StreamExecutionEnvironment.get_execution_environment()
-    source = Numbers(options.sources, options.padding)
+    if options.input:
+        records = read_kafka(env, *options.input)
+    else:
+        source = Numbers(options.sources, options.padding)
+        records = env.from_source(source, WatermarkStrategy.no_watermarks(), "numbers")
     lines = (
-        env.from_source(source, WatermarkStrategy.no_watermarks(), "numbers")
-        .set_parallelism(options.sources)
+        records.set_parallelism(options.sources)
         .key_by(lambda record: record[0] * KEYS + record[1] % KEYS)
         .process(Count(), Types.STRING())
         .name("count")

@@ -1,7 +1,7 @@
 """Real HDFS, YARN and Kafka on the hosts of a `Network`.
 
 Each class adds its own hosts to the network and starts its daemons. The daemons use their default
-settings, except for sizes and YARN's expiry intervals. They run as root, which is safe because only
+settings, except for sizes and YARN's expiry interval. They run as root, which is safe because only
 the hosts of their network can reach them.
 
 Example:
@@ -13,16 +13,18 @@ Example:
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 import sys
 import urllib.request
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 from client_environment import create_client_environment
 from deadline import DEADLINE_S
+from endless_output import Reader
 from hadoop_cluster import distribution
 from hadoop_cluster.configuration import write_directory
 from hadoop_cluster.masters import DATA_NODE, NAME_NODE, NODE_MANAGER, RESOURCE_MANAGER, Master
@@ -31,8 +33,9 @@ from kafka_server import KafkaServer
 from processes import await_condition
 from services import SERVICES
 
-#: The time without a heartbeat after which YARN gives up on a node or an ApplicationMaster. The
-#: default is ten minutes. YARN checks three times per interval, so it may take a third longer.
+#: The time without a heartbeat after which YARN gives up on a node. The default is ten minutes.
+#: YARN checks three times per interval, so it may take a third longer. The expiry interval of
+#: ApplicationMasters keeps its default, because it also limits their startup.
 EXPIRY_S: Final = 15
 #: Ten JVMs may start at the same time on two busy cores.
 START_TIMEOUT_S: Final = 300
@@ -93,8 +96,8 @@ class Hdfs:
 class Yarn:
     """A ResourceManager on the host `resourcemanager`, and NodeManagers on `node1` and so on.
 
-    Only the host `client` has flowyarn, with `flow`, `yarn` and `hdfs` on its `PATH`. The nodes see
-    neither the repository nor a virtual environment. Container logs remain on the nodes.
+    Only the host `client` has flowyarn, with `flow`, `yarn` and `hdfs` on its `PATH`. Containers
+    see neither the repository nor a virtual environment. Their logs remain on the nodes.
 
     Args:
         nodes: The number of NodeManagers. Each offers 8 GiB in multiples of 1 GiB.
@@ -121,7 +124,6 @@ class Yarn:
                 [str(hdfs.conf_dir), *(f"{directory}/*" for directory in _jars())]
             ),
             "yarn.nm.liveness-monitor.expiry-interval-ms": EXPIRY_S * 1000,
-            "yarn.am.liveness-monitor.expiry-interval-ms": EXPIRY_S * 1000,
             "yarn.resourcemanager.scheduler.monitor.enable": str(len(queues) > 1).lower(),
             **yarn_site,
         }
@@ -133,7 +135,7 @@ class Yarn:
         _await_daemons([self.resource_manager], lambda: self.get("info"))
         for node in self.nodes:
             self.start(node)
-        _await_daemons(self.nodes, lambda: len(self.running_nodes()) == nodes)
+        self.await_nodes()
 
     def _install_client(self) -> None:
         prefix = create_client_environment(self.client.directory / "venv", "kafka")
@@ -158,9 +160,7 @@ class Yarn:
         hidden = [Path(sys.prefix), ROOT, self.client.directory]
         if not sys.base_prefix.startswith("/usr"):
             hidden.append(Path(sys.base_prefix))
-        for directory in hidden:
-            host.run(f"if [ -d '{directory}' ]; then mount -t tmpfs hidden '{directory}'; fi")
-        _start(host, NODE_MANAGER, self.hdfs.conf_dir)
+        _start(host, NODE_MANAGER, self.hdfs.conf_dir, hidden)
 
     def get(self, path: str) -> Any:
         """Return a response of the ResourceManager's REST API, such as `apps`."""
@@ -204,6 +204,10 @@ class Yarn:
                 self.start(node)
         for application in self.applications():
             self.kill(application["id"])
+        self.await_nodes()
+
+    def await_nodes(self) -> None:
+        """Wait until the ResourceManager considers all nodes usable."""
         _await_daemons(self.nodes, lambda: self.running_nodes() == self.nodes)
 
     def logs(self, application_id: str, name: str = "*.log") -> list[Path]:
@@ -243,6 +247,24 @@ class Kafka(KafkaServer):
         with self._switch.entered():
             return super().read(topic)
 
+    @contextmanager
+    def following(self, topic: str) -> Iterator[Reader]:
+        """Provide a function that returns the newly committed values of a topic's partition 0."""
+        from confluent_kafka import Consumer, TopicPartition
+
+        settings = {"group.id": "reader", "isolation.level": "read_committed"}
+        with self._switch.entered():
+            consumer = Consumer({"bootstrap.servers": self.address, **settings})
+
+        def read() -> Iterator[str]:
+            for message in consumer.consume(100_000, 0):
+                assert message.error() is None, message.error()
+                yield message.value().decode()
+
+        with closing(consumer):
+            consumer.assign([TopicPartition(topic, 0, 0)])
+            yield read
+
     @property
     def _started(self) -> int:
         # The PID file contains an ID of the host's PID namespace.
@@ -280,13 +302,16 @@ def _command(host: Host, daemon: Master, conf_dir: Path) -> list[str]:
     return daemon.command(distribution.java_home(), _jars(), conf_dir, options)
 
 
-def _start(host: Host, daemon: Master, conf_dir: Path) -> None:
+def _start(host: Host, daemon: Master, conf_dir: Path, hidden: Iterable[Path] = ()) -> None:
+    """Start a daemon. The `hidden` directories are empty for the daemon and its children."""
+    script = [shlex.join(["mount", "-t", "tmpfs", "hidden", str(path)]) for path in hidden]
+    script.append(f"exec {shlex.join(_command(host, daemon, conf_dir))}")
     environ = {
         "PATH": _SYSTEM_PATH,
         "JAVA_HOME": str(distribution.java_home()),
         "HADOOP_CONF_DIR": str(conf_dir),
     }
-    host.start(_command(host, daemon, conf_dir), "hadoop.log", environ)
+    host.start(["unshare", "--mount", "bash", "-ec", "\n".join(script)], "hadoop.log", environ)
 
 
 def _await_daemons(hosts: Iterable[Host], is_ready: Callable[[], object]) -> None:

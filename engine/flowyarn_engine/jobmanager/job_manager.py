@@ -202,7 +202,13 @@ class JobManager:
             self._driver.start(WorkerEvents(self._post, self.now_ms))
         self._post(cp.Begin(self.now_ms()))
 
-    async def recover(self, *, begins_empty: bool = False, is_failure: bool = False) -> None:
+    async def recover(
+        self,
+        *,
+        begins_empty: bool = False,
+        is_failure: bool = False,
+        cause: pb.Failure | None = None,
+    ) -> None:
         """Resume the jobs of previous JobManagers, and add their terminated jobs to the job list.
 
         Call this before serving any client or TaskManager.
@@ -212,6 +218,7 @@ class JobManager:
             is_failure: Whether the takeover counts as a failure for jobs without periodic
                 checkpoints. If true, the restart strategy decides whether such a job runs again. If
                 false, the job always runs again.
+            cause: The failure of the previous JobManager, if known, for the exception histories.
 
         Raises:
             FlowyarnError: If a stored job cannot be read. In that case, no job is started and all
@@ -219,7 +226,7 @@ class JobManager:
         """
         if self._recovery is not None:
             self.archives |= await self._recovery.recover(
-                begins_empty=begins_empty, is_failure=is_failure
+                begins_empty=begins_empty, is_failure=is_failure, cause=cause
             )
 
     async def close(

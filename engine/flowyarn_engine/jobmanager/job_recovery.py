@@ -21,6 +21,7 @@ from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
 from flowyarn_engine.jobmanager.storage.job_store import StoredJob
+from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import failure
 
 logger = logging.getLogger(__name__)
@@ -84,13 +85,16 @@ class JobRecovery:
             self._blobs.drop(graph.job_id)
             raise
 
-    async def recover(self, *, begins_empty: bool, is_failure: bool) -> dict[str, Archive]:
+    async def recover(
+        self, *, begins_empty: bool, is_failure: bool, cause: pb.Failure | None
+    ) -> dict[str, Archive]:
         """Resubmit the jobs of previous JobManagers, and add terminated jobs to the job list.
 
         Args:
             begins_empty: Whether to suspend unfinished jobs instead of resuming them.
             is_failure: Whether the restart strategy decides if a job without periodic checkpoints
                 runs again. If false, such a job always runs again.
+            cause: The failure of the previous JobManager, if known.
 
         Returns:
             The archives of the terminated jobs, by job ID.
@@ -115,7 +119,9 @@ class JobRecovery:
                 self._suspend(job, now_ms)
             else:
                 logger.info("resuming job of a previous JobManager job=%s", job.graph.job_id)
-                recovered = Recovered(job.restarts + 1, None, job.past, is_failure, job.has_run)
+                recovered = Recovered(
+                    job.restarts + 1, None, job.past, is_failure, job.has_run, cause
+                )
                 self._post(cp.SubmitJob(job.graph, now_ms, recovered))
         return archives
 

@@ -324,10 +324,12 @@ class YarnClusterDescriptor:
 
     def _master_script(self, python: str) -> str:
         flag = f"{supervisor.NO_RESTART_FLAG} " if self._options.attempts == 1 else ""
+        timeout_s = self._configuration.get(options.HEARTBEAT_TIMEOUT).to_seconds()
         # The script's parent ($PPID) is the ApplicationMaster's JVM, which ends the whole
         # application when the script exits. If a signal kills the JobManager's supervisor process,
         # kill the JVM too, so that only this YARN attempt ends.
         return (
+            f"{supervisor.TIMEOUT_VARIABLE}={timeout_s} "
             f"{supervisor.JVM_VARIABLE}=$PPID {python} -m {_SUPERVISOR} "
             f"{flag}-m {_JOB_MANAGER} --configDir .\n"
             'code=$?\nif [ "$code" -ge 128 ]; then kill -9 "$PPID"; fi\nexit "$code"'

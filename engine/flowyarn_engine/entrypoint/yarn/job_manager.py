@@ -8,8 +8,8 @@ ApplicationMaster.
 The process can end in three ways:
 
 - It ends the application through skein, with a final status, and deletes the application's files.
-- It crashes. The supervisor starts another JobManager, which adopts the TaskManagers and recovers
-  the jobs.
+- It crashes, or it hangs and is killed. The supervisor starts another JobManager, which adopts the
+  TaskManagers and recovers the jobs.
 - YARN ends the application attempt. The files remain for the next attempt. If there is no next
   attempt, the user's next submission deletes them.
 """
@@ -24,6 +24,7 @@ import shutil
 import socket
 import sys
 import tempfile
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -67,7 +68,12 @@ from flowyarn_engine.entrypoint.modes import (
 from flowyarn_engine.entrypoint.process import log_file, run_process
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.entrypoint.yarn.container import YarnContainer
-from flowyarn_engine.entrypoint.yarn.supervisor import RESTARTS_VARIABLE, write_outcome
+from flowyarn_engine.entrypoint.yarn.supervisor import (
+    HANG_VARIABLE,
+    RESTARTS_VARIABLE,
+    write_outcome,
+)
+from flowyarn_engine.entrypoint.yarn.supervisor_heartbeat import SupervisorHeartbeat
 from flowyarn_engine.entrypoint.yarn.tokens import DelegationTokenManager, managed_tokens
 from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
@@ -82,7 +88,9 @@ from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
 from flowyarn_engine.rest.archive_responses import archived_responses
 from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rest.server import SKEIN_ROUTE, create_app, create_proxied_app
+from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import read_secret, rest_token
+from flowyarn_engine.rpc.commands import failure
 from flowyarn_engine.rpc.grpc_link import ControlServer
 from flowyarn_engine.rpc.link import Acceptor
 from flowyarn_engine.rpc.routes import JOB_MANAGER_IP_VARIABLE, find_route
@@ -104,12 +112,17 @@ _LEASE_CHECK_S = 3600.0
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     """Run the JobManager until the application or the current attempt ends."""
+    timeouts = (options.YARN_DEPLOYMENT_TIMEOUT, options.YARN_HDFS_RETRY_TIMEOUT)
+    heartbeat = SupervisorHeartbeat(sum(configuration.get(key).to_seconds() for key in timeouts))
     container = YarnContainer.current()
+    if hang := _predecessor_hang(container):
+        logger.warning("Replacing a hung JobManager: %s", hang.message)
     _end_with_master(stop)
     yarn = YarnApplication()
     try:
         async with managed_tokens(configuration, container) as tokens:
-            outcome = await _Attempt(configuration, container, yarn, stop, tokens).run()
+            attempt = _Attempt(configuration, container, yarn, stop, tokens, heartbeat.started)
+            outcome = await attempt.run()
     except FlowyarnError as error:
         if _is_successor(container):
             raise  # let the supervisor retry; failing the application could lose jobs
@@ -125,6 +138,19 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
 
 def _restarts_in_place() -> int:
     return int(os.environ.get(RESTARTS_VARIABLE, "0"))
+
+
+def _predecessor_hang(container: YarnContainer) -> pb.Failure | None:
+    """Return the failure of the previous JobManager if the supervisor killed it for hanging."""
+    if not (hang := os.environ.get(HANG_VARIABLE)):
+        return None
+    return failure(
+        "JobManagerLost",
+        f"the JobManager on {container.host} {hang}",
+        hint="jobmanager.err shows where it hung, unless the process was stopped: "
+        f"flow logs -yid {container.application_id}",
+        location=container.host,
+    )
 
 
 def _is_successor(container: YarnContainer) -> bool:
@@ -182,6 +208,7 @@ class _Attempt:
         yarn: The client that controls the application.
         killed: Set when this process is asked to terminate or the ApplicationMaster exits.
         tokens: Refreshes the HDFS delegation tokens. If None, they are not replaced.
+        on_started: Called once the JobManager has recovered its jobs and published its address.
     """
 
     def __init__(
@@ -191,7 +218,9 @@ class _Attempt:
         yarn: YarnApplication,
         killed: asyncio.Event,
         tokens: DelegationTokenManager | None,
+        on_started: Callable[[], None],
     ) -> None:
+        self._on_started = on_started
         self._container = container
         self._tokens = tokens
         self._configuration = in_container(configuration, container)
@@ -297,7 +326,7 @@ class _Attempt:
         if self._tokens:
             accept = self._tokens.wrap_acceptor(accept)
         job_manager.start()
-        await job_manager.recover(is_failure=True)
+        await job_manager.recover(is_failure=True, cause=_predecessor_hang(container))
         await control.start()
         for server in (direct, proxied):
             server.start()
@@ -484,6 +513,7 @@ class _Attempt:
         await self._mode.wait_until_ready()
         await asyncio.to_thread(self._write_address, directory, address)
         await self._yarn.publish(ADDRESS_KEY, address.to_json())
+        self._on_started()
         logger.info("Published the JobManager address proxy=%s directory=%s", proxy, directory.url)
 
     def _write_address(self, directory: ApplicationDirectory, address: JobManagerAddress) -> None:

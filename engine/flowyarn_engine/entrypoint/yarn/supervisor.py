@@ -1,8 +1,12 @@
-"""The supervisor process, which runs the JobManager on YARN and restarts it after a crash.
+"""The supervisor process, which runs the JobManager on YARN and restarts it after a crash or a hang.
 
 The supervisor is started by the ApplicationMaster, a JVM provided by the skein library. Restarting
 the JobManager in the same container does not use up a YARN application attempt, and the TaskManager
 containers keep running.
+
+YARN monitors only that JVM, so the JobManager's event loop sends heartbeats to the supervisor
+through a pipe (supervisor_heartbeat.py). A JobManager that stops sending them is killed together
+with its child processes. Its successor takes over the job store with a higher epoch.
 
 skein treats every attempt as the last one, so it ends the whole application when the supervisor
 exits. To end only the attempt, the supervisor kills the JVM, which then skips its shutdown hook.
@@ -25,12 +29,20 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 #: The environment variable with the number of earlier JobManagers in this container.
 RESTARTS_VARIABLE: Final = "FLOW_JOBMANAGER_RESTARTS"
 #: The environment variable with the process ID of skein's JVM.
 JVM_VARIABLE: Final = "FLOW_SKEIN_PID"
+#: The environment variable with `heartbeat.timeout`, in seconds.
+TIMEOUT_VARIABLE: Final = "FLOW_HEARTBEAT_TIMEOUT_S"
+#: The environment variable with the file descriptor to which the JobManager writes heartbeats.
+PIPE_VARIABLE: Final = "FLOW_SUPERVISOR_FD"
+#: The environment variable that describes the hang of the previous JobManager, if it hung.
+HANG_VARIABLE: Final = "FLOW_JOBMANAGER_HANG"
+#: The signal on which the JobManager writes its thread stacks to standard error.
+STACKS_SIGNAL: Final = signal.SIGUSR1
 #: The JVM option that makes SIGTERM end the ApplicationMaster (skein) without running its shutdown
 #: hook. The hook would end the whole application instead of only the attempt.
 NO_SIGNAL_HANDLERS: Final = "-Xrs"
@@ -41,7 +53,19 @@ NO_RESTART_FLAG: Final = "--no-restart"
 STABLE_S: Final = 60.0
 #: The delays before the restarts that follow consecutive crashes, in seconds.
 BACKOFF_S: Final = (0.0, 1.0, 2.0, 4.0, 8.0)
+#: The interval at which the JobManager is checked, in seconds.
+CHECK_S: Final = 0.25
+#: The minimum time that a JobManager has for its first heartbeat, in seconds. It must import its
+#: modules first, which is slow on a node that has just unpacked them.
+FIRST_HEARTBEAT_S: Final = 60.0
+#: A JobManager that is computing may be silent for this many heartbeat timeouts. The limit ends an
+#: infinite loop.
+BUSY_TIMEOUTS: Final = 10
 
+#: The time that a hung JobManager has to write its thread stacks, in seconds.
+_STACKS_S: Final = 0.5
+#: The time that a JobManager has to exit after SIGKILL, in seconds.
+_KILL_TIMEOUT_S: Final = 30.0
 _OUTCOME_FILE: Final = "application-outcome.json"
 _SHUTDOWN: Final = (
     "import skein, sys; skein.ApplicationClient.from_current().shutdown(*sys.argv[1:])"
@@ -83,6 +107,57 @@ class CrashPolicy:
         return GiveUp.ATTEMPT if self._was_stable and self._backoff_s else GiveUp.APPLICATION
 
 
+class HangDetector:
+    """Decides from periodic checks whether the JobManager hangs.
+
+    Args:
+        timeout_s: `heartbeat.timeout`.
+    """
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._left_s = max(timeout_s, FIRST_HEARTBEAT_S)
+
+    def heard(self) -> None:
+        """Record a heartbeat."""
+        self._left_s = self._timeout_s
+
+    def silent(self, elapsed_s: float, is_busy: bool) -> bool:
+        """Record a check that found no heartbeat, and return whether the JobManager hangs.
+
+        Args:
+            elapsed_s: The time since the previous check.
+            is_busy: Whether the JobManager is computing or waiting for a CPU.
+        """
+        # A late check means that the supervisor did not run, and the JobManager may have been
+        # suspended with it. That time does not count.
+        counted_s = min(elapsed_s, 2 * CHECK_S)
+        self._left_s -= counted_s / BUSY_TIMEOUTS if is_busy else counted_s
+        return self._left_s <= 0
+
+
+class _Exit(NamedTuple):
+    """The end of one JobManager.
+
+    Attributes:
+        code: The exit code, or None if the process hangs and cannot be killed.
+        uptime_s: The time until the exit, or until the last heartbeat before a hang.
+        hang: A description of the hang, or "" if the process exited by itself.
+    """
+
+    code: int | None
+    uptime_s: float
+    hang: str = ""
+
+    def describe(self) -> str:
+        if self.code is None:
+            return f"{self.hang} and cannot be killed"
+        if self.hang:
+            return f"{self.hang} and was killed by its supervisor"
+        code = self.code
+        return f"exited with code {code}" if code >= 0 else f"was killed by signal {-code}"
+
+
 def write_outcome(directory: Path, status: str, diagnostics: str) -> None:
     """Record the application's outcome, which prevents further JobManager restarts."""
     partial = directory / f"{_OUTCOME_FILE}.partial"
@@ -91,7 +166,7 @@ def write_outcome(directory: Path, status: str, diagnostics: str) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run the JobManager, restarting it after crashes, until the attempt or application ends.
+    """Run the JobManager, restarting it after failures, until the attempt or application ends.
 
     Args:
         arguments: The Python interpreter arguments that start the JobManager. They may include
@@ -101,6 +176,7 @@ def main(arguments: Sequence[str]) -> int:
     command = [sys.executable, "-P", *(word for word in arguments if word != NO_RESTART_FLAG)]
     outcome = Path(_OUTCOME_FILE)
     jvm = int(os.environ.pop(JVM_VARIABLE))
+    timeout_s = float(os.environ.pop(TIMEOUT_VARIABLE, "inf"))
     # Do not give the JobManager its own process group, because YARN sends signals to the
     # container's group.
     libc = ctypes.CDLL(None)
@@ -120,13 +196,12 @@ def main(arguments: Sequence[str]) -> int:
         os._exit(0)
 
     signal.signal(signal.SIGTERM, terminate)
-    restarts = 0
+    restarts, hang = 0, ""
     while True:
-        started_s = time.monotonic()
-        code = _run(command, {**os.environ, RESTARTS_VARIABLE: str(restarts)})
-        uptime_s = time.monotonic() - started_s
+        environ = {**os.environ, RESTARTS_VARIABLE: str(restarts), HANG_VARIABLE: hang}
+        ended = _run(command, environ, timeout_s)
         if outcome.exists():
-            if code != 0:  # the JobManager may have died before reporting its outcome
+            if ended.code != 0:  # the JobManager may have died before reporting its outcome
                 _shut_down(*json.loads(outcome.read_text()))
             select.select([0], [], [], _SHUTDOWN_TIMEOUT_S)
             return 0
@@ -134,8 +209,11 @@ def main(arguments: Sequence[str]) -> int:
         # stdin is readable, skein has exited.
         if select.select([0], [], [], 0)[0]:
             return 0
-        _log(f"The JobManager {_describe(code)} after {uptime_s:.1f} s")
-        decision = policy.crashed(uptime_s)
+        _log(f"The JobManager {ended.describe()} after {ended.uptime_s:.1f} s")
+        hang = ended.describe() if ended.hang else ""
+        decision = policy.crashed(ended.uptime_s)
+        if ended.code is None and NO_RESTART_FLAG not in arguments:
+            decision = GiveUp.ATTEMPT  # the process is stuck in the kernel, so leave this node
         if isinstance(decision, GiveUp):
             break
         time.sleep(decision)
@@ -145,24 +223,72 @@ def main(arguments: Sequence[str]) -> int:
         _kill(jvm)
         return 1
     times = f" {restarts + 1} times in a row" if restarts else ""
-    diagnostics = f"the JobManager crashed{times}; it {_describe(code)}"
+    diagnostics = f"the JobManager {'failed' if hang else 'crashed'}{times}; it {ended.describe()}"
     with suppress(OSError):  # the JobManager may have crashed because the disk is full
         write_outcome(Path(), "FAILED", diagnostics)
     _shut_down("FAILED", diagnostics)
     return 1
 
 
-def _run(command: list[str], environ: dict[str, str]) -> int:
-    """Run a command, kill the processes that it leaves behind, and return its exit code."""
-    pid = os.posix_spawn(command[0], command, environ)
-    while (child := os.wait())[0] != pid:
-        pass  # reap orphaned processes
-    _kill_descendants()
-    return os.waitstatus_to_exitcode(child[1])
+def _run(command: list[str], environ: dict[str, str], timeout_s: float) -> _Exit:
+    """Run the JobManager until it exits or hangs, and kill the processes that it leaves behind."""
+    reader, writer = os.pipe2(os.O_NONBLOCK)
+    os.set_inheritable(reader, False)
+    pid = os.posix_spawn(command[0], command, {**environ, PIPE_VARIABLE: str(writer)})
+    try:
+        ended = _watch(pid, reader, HangDetector(timeout_s))
+    finally:
+        os.close(reader)
+        os.close(writer)
+    if ended.code is not None:
+        _kill_descendants()
+    return ended
 
 
-def _describe(code: int) -> str:
-    return f"exited with code {code}" if code >= 0 else f"was killed by signal {-code}"
+def _watch(pid: int, heartbeats: int, detector: HangDetector) -> _Exit:
+    started_s = heard_s = checked_s = time.monotonic()
+    while (code := _reap(pid)) is None:
+        time.sleep(CHECK_S)
+        previous_s, checked_s = checked_s, time.monotonic()
+        try:
+            os.read(heartbeats, 1 << 16)
+        except BlockingIOError:
+            if detector.silent(checked_s - previous_s, _is_busy(pid)):
+                hang = f"did not respond for {checked_s - heard_s:.0f} s (heartbeat.timeout)"
+                return _Exit(_kill_hung(pid), heard_s - started_s, hang)
+        else:
+            heard_s = checked_s
+            detector.heard()
+    return _Exit(code, time.monotonic() - started_s)
+
+
+def _kill_hung(pid: int) -> int | None:
+    """Kill a hung JobManager and return its exit code, or None if it does not exit."""
+    os.kill(pid, STACKS_SIGNAL)
+    time.sleep(_STACKS_S)
+    _kill(pid)
+    for _ in range(int(_KILL_TIMEOUT_S / CHECK_S)):
+        if (code := _reap(pid)) is not None:
+            return code
+        time.sleep(CHECK_S)
+    return None
+
+
+def _reap(pid: int) -> int | None:
+    """Reap exited children, including orphans. Return the exit code of `pid` if it has exited."""
+    while (child := os.waitpid(-1, os.WNOHANG))[0]:
+        if child[0] == pid:
+            return os.waitstatus_to_exitcode(child[1])
+    return None
+
+
+def _is_busy(pid: int) -> bool:
+    """Return whether a thread of the process is running or waiting for a CPU."""
+    for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
+        with suppress(OSError, IndexError):
+            if stat.read_bytes().rpartition(b")")[2].split()[0] == b"R":
+                return True
+    return False
 
 
 def _shut_down(status: str, diagnostics: str) -> None:

@@ -292,6 +292,9 @@ class JobMaster:
             self.failures.history = list(past.failures)
             self.failures.restart_causes = list(past.restart_causes)
             reason = failure("JobManagerLost", "another JobManager has taken over the job")
+            if recovered.cause is not None:
+                reason.CopyFrom(recovered.cause)
+                self.failures.add(record_of(reason, at_ms, None), self.status)
             self.failures.restarts_for(FailureRecord(reason, at_ms))
             return
         if end.failure is not None:

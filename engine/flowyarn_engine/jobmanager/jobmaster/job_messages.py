@@ -355,6 +355,7 @@ class Recovered(Struct, frozen=True):
             strategy decides whether a job without periodic checkpoints is rerun. If false, the
             strategy is not consulted.
         has_run: Whether a previous JobManager deployed the job's tasks.
+        cause: The failure of the previous JobManager, if known.
     """
 
     restarts: int
@@ -362,3 +363,4 @@ class Recovered(Struct, frozen=True):
     past: JobPast = NO_PAST
     is_failure: bool = False
     has_run: bool = True
+    cause: pb.Failure | None = None

@@ -154,6 +154,24 @@ def test_error_identifies_the_node_whose_glibc_is_too_old(user: User) -> None:
 
 
 @pytest.mark.extended
+def test_stopped_job_manager_is_replaced_and_its_job_resumes(user: User) -> None:
+    ledger = Ledger(user)
+    ledger.run("-Dheartbeat.interval=1s", "-Dheartbeat.timeout=15s")
+    ledger.make_progress()
+    stopped = ledger.process(JOB_MANAGER)
+    fenced = [stopped, *stopped.children(recursive=True)]
+    ledger.feed()
+    stopped.suspend()
+    ledger.make_progress()
+    assert not any(process.is_running() for process in fenced)
+    assert len(user.hadoop.attempts(ledger.application_id)) == 1
+    target = ("-yid", ledger.application_id)
+    [job_id] = re.findall("[0-9a-f]{32}", succeeded(user.flow("list", *target)))
+    assert "was killed by its supervisor" in succeeded(user.flow("info", *target, job_id))
+    ledger.finish()
+
+
+@pytest.mark.extended
 def test_repeated_job_manager_crashes_fail_the_yarn_application(user: User) -> None:
     ledger = Ledger(user)
     ledger.run()

@@ -1,4 +1,4 @@
-"""The supervisor process, which runs the JobManager on YARN and restarts it after a crash or a hang.
+"""The supervisor process, which runs the JobManager on YARN and restarts it after a failure.
 
 The supervisor is started by the ApplicationMaster, a JVM provided by the skein library. Restarting
 the JobManager in the same container does not use up a YARN application attempt, and the TaskManager

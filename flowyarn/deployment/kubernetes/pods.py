@@ -137,9 +137,12 @@ def job_manager_pod(cluster_id: str, configuration: Configuration) -> Object:
         {"name": "jobmanager-rpc", "containerPort": RPC_PORT},
     ]
     # With multiple JobManagers, only the leader responds to the probe.
-    if configuration.get(options.HA_TYPE) == "kubernetes":
+    is_elected = configuration.get(options.HA_TYPE) == "kubernetes"
+    if is_elected:
         container["readinessProbe"] = {**probe, "periodSeconds": 1, "failureThreshold": 3}
-    else:  # a single JobManager may spend a long time recovering jobs before it responds
+    # Without a standby, only a liveness probe replaces a hung JobManager.
+    if not is_elected or configuration.get(options.KUBERNETES_JOBMANAGER_REPLICAS) == 1:
+        # The JobManager may spend a long time recovering jobs before it responds.
         container["startupProbe"] = {**probe, "periodSeconds": 1, "failureThreshold": 600}
         container["livenessProbe"] = {**probe, "periodSeconds": 15, "failureThreshold": 4}
     return pod

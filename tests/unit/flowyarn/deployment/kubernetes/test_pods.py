@@ -39,6 +39,17 @@ def test_pods_use_configured_memory_and_cpu() -> None:
     }
 
 
+@pytest.mark.parametrize(
+    ("ha_type", "replicas"), [("NONE", 1), ("kubernetes", 1), ("kubernetes", 2)]
+)
+def test_job_manager_has_a_liveness_probe_unless_it_may_be_on_standby(
+    ha_type: str, replicas: int
+) -> None:
+    values = {"high-availability.type": ha_type, "kubernetes.jobmanager.replicas": str(replicas)}
+    [container] = job_manager_pod("mine", Configuration(values))["spec"]["containers"]
+    assert ("livenessProbe" in container) == (replicas == 1)
+
+
 def test_pod_commands_refer_to_python_modules_that_exist() -> None:
     for pod in (
         job_manager_pod("mine", configuration()),

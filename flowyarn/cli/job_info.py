@@ -9,7 +9,12 @@ from typing import Any, Final
 
 import click
 
-from flowyarn.cli.list_jobs import activity_summary, format_timestamp, print_diagnosis
+from flowyarn.cli.list_jobs import (
+    activity_summary,
+    format_timestamp,
+    print_diagnosis,
+    waiting_lines,
+)
 from flowyarn.system.text import printable
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 from flowyarn.tools.targets import cluster_client, resolve_job_id
@@ -44,7 +49,7 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
             None,
             [activity_summary(summary) for summary in summaries if summary["jid"] == job["jid"]],
         ),
-        *([f"waiting for: {job['waiting']}"] if job["waiting"] else ()),
+        *waiting_lines(job),
     ]
     click.echo(printable("\n    ".join(lines), lines=True))
     print_diagnosis(job)

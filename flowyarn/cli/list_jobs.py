@@ -115,6 +115,8 @@ def _print(title: str, jobs: Iterable[Mapping[str, Any]], category: str) -> None
         click.echo(printable(f"{started} : {job['jid']} : {job['name']} ({job['state']})"))
         if summary := activity_summary(job):
             click.echo(printable(f"    {summary}"))
+        for line in waiting_lines(job):
+            click.echo(printable(f"    {line}"))
         print_diagnosis(job)
     click.echo(_DASHES)
 
@@ -129,6 +131,18 @@ def print_diagnosis(job: Mapping[str, Any]) -> None:
     for finding in job.get("diagnosis", ()):
         message = f"    ! {finding['sentence']}\n      {finding['advice']}"
         click.echo(printable(message, lines=True))
+
+
+def waiting_lines(job: Mapping[str, Any]) -> list[str]:
+    """Describe the slots that a job waits for and since when, if it is waiting."""
+    if not job.get("waiting"):
+        return []
+    since_ms = job["waiting-since"]
+    age = _rounded(job["start-time"] + job["duration"] - since_ms)
+    return [
+        f"waiting for: {job['waiting']}",
+        f"waiting since: {format_timestamp(since_ms)} ({age})",
+    ]
 
 
 def activity_summary(job: Mapping[str, Any]) -> str:
@@ -165,5 +179,7 @@ def _plain(job: Mapping[str, Any]) -> dict[str, Any]:
         "restarts": job.get("restarts", 0),
         "rescaled": job.get("rescaled", ""),
         "checkpoint": job.get("checkpoint"),
+        "waiting": job.get("waiting", ""),
+        "waiting-since": job.get("waiting-since", -1),
         "diagnosis": job.get("diagnosis", []),
     }

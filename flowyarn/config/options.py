@@ -1304,6 +1304,12 @@ YARN_DEPLOYMENT_TIMEOUT: ConfigOption[Duration] = _option(
     description="Time that a client waits for the JobManager of a new application before it "
     "kills the application.",
 )
+YARN_QUEUE_CHECK: ConfigOption[bool] = _option(
+    "yarn.queue-check.enabled", _BOOLEAN, True,
+    description="Whether a new application or job fails immediately if it exceeds the maximum "
+    "capacity or the user limit of its YARN queue. Disable it if the cluster adds nodes on demand "
+    "and the queue is limited to a share of the cluster.",
+)
 YARN_HDFS_RETRY_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.hdfs.failover-timeout", _DURATION, _min(3),
     description="Time for which the JobManager and TaskManagers retry HDFS operations while no "

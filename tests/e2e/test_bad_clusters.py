@@ -193,7 +193,8 @@ def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> Non
 def test_job_manager_requesting_more_memory_than_yarn_queue_has_is_rejected(user: User) -> None:
     """The small queue can never provide 2048 MiB, so waiting would not help."""
     session = ("yarn-session", "-d", "-jm", 2048, "-tm", 512, "-qu", "small")
-    stderr = refused(user, (*session, "-D", "yarn.deployment.timeout=10s"), timeout=200)
+    stderr = refused(user, session, timeout=200)
+    assert "can never fit its queue" in stderr
     assert "requested 2048 MiB" in stderr
     assert "queue small" in stderr
 
@@ -204,7 +205,14 @@ def test_job_exceeding_yarn_queue_capacity_fails_after_slot_request_timeout(user
     command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 768, "-ytm", 512)
     stderr = refused(
         user,
-        (*command, "-p", 3, "-D", "slot.request.timeout=8s", "count.py"),
+        (
+            *command,
+            "-p",
+            3,
+            "-Dslot.request.timeout=8s",
+            "-Dyarn.queue-check.enabled=false",
+            "count.py",
+        ),
         timeout=200,
     )
     first = stderr.splitlines()[0]
@@ -213,6 +221,17 @@ def test_job_exceeding_yarn_queue_capacity_fails_after_slot_request_timeout(user
     assert "slot" in first
     (app,) = user.applications()[:1]
     assert user.hadoop.wait_for_state(app["id"])["finalStatus"] == "FAILED"
+
+
+@pytest.mark.extended
+def test_job_that_can_never_fit_its_yarn_queue_fails_before_the_timeout(user: User) -> None:
+    command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 512, "-ytm", 512)
+    stderr = refused(
+        user, (*command, "-p", 2, "-Dslot.request.timeout=1h", "count.py"), timeout=200
+    )
+    assert re.search(r"can never fit its queue: .* and 1 TaskManager \(512 MiB each\)", stderr), (
+        stderr
+    )
 
 
 def session_of(user: User, name: str) -> str:

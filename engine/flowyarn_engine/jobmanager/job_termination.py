@@ -88,7 +88,7 @@ class JobTermination:
         """Return the current summary of a job, or its final summary if it has terminated."""
         now_ms = self._now_ms()
         return self._completed_jobs.summary(master.job_id, now_ms) or views.job_summary(
-            master, now_ms
+            master, now_ms, self._plane
         )
 
     # -------------------------------------------------------------------------------------- events

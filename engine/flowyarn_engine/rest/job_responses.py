@@ -55,8 +55,9 @@ def job_summary(job: JobSummary) -> Json:
     """Build an entry of GET /jobs/overview.
 
     flowyarn adds the fields `restarts` (the restart count), `rescaled` (the reason for the latest
-    rescaling), `checkpoint` (the latest completed checkpoint), `diagnosis` (detected problems) and
-    `applied` (the jobs.yaml entry for which `flow apply` started the job).
+    rescaling), `checkpoint` (the latest completed checkpoint), `diagnosis` (detected problems),
+    `waiting` and `waiting-since` (see `job_details`) and `applied` (the jobs.yaml entry for which
+    `flow apply` started the job).
     """
     tasks = {state.value.lower(): count for state, count in job.counts.items()}
     last = job.checkpoints.history.last_completed if job.checkpoints else None
@@ -73,6 +74,8 @@ def job_summary(job: JobSummary) -> Json:
         "rescaled": job.rescaled,
         "checkpoint": {"id": last.checkpoint_id, "timestamp": last.ended_ms} if last else None,
         "diagnosis": _diagnosis(job),
+        "waiting": job.waiting,
+        "waiting-since": job.waiting_since_ms,
         "applied": json.loads(job.applied) if job.applied else None,
     }
 
@@ -88,9 +91,10 @@ def _diagnosis(job: JobSummary) -> list[Json]:
 def job_details(job: JobView) -> Json:
     """Build the response for GET /jobs/:jobid.
 
-    flowyarn adds the fields `waiting` (a one-line reason why the job is waiting), `restarts` (the
-    restart count), `diagnosis` (detected problems), `excluded-hosts` (the hosts that the job
-    avoids) and `has-statements` (whether the job has SQL statements to display).
+    flowyarn adds the fields `waiting` (a one-line reason why the job is waiting), `waiting-since`
+    (when that wait began, or -1), `restarts` (the restart count), `diagnosis` (detected problems),
+    `excluded-hosts` (the hosts that the job avoids) and `has-statements` (whether the job has SQL
+    statements to display).
     """
     return {
         "jid": job.id,
@@ -108,6 +112,7 @@ def job_details(job: JobView) -> Json:
         "status-counts": {state.value: count for state, count in job.counts.items()},
         "plan": plan(job),
         "waiting": job.waiting,
+        "waiting-since": job.waiting_since_ms,
         "restarts": job.restarts,
         "diagnosis": _diagnosis(job),
         "excluded-hosts": [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 
 from flowyarn.common.configuration import Configuration
@@ -20,9 +21,12 @@ from flowyarn.deployment.yarn.startup_diagnosis import (
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError, NoResourceError
 from flowyarn.hadoop.application_directory import JobManagerAddress
+from flowyarn.hadoop.queue_limits import queue_limits
 
 #: Interval for polling YARN during cluster startup, in seconds.
 POLL_S = 0.2
+#: Interval for checking whether a waiting JobManager can ever fit its queue, in seconds.
+LIMITS_EVERY_S = 2.0
 
 
 class StartUp:
@@ -47,12 +51,13 @@ class StartUp:
         self._line = line
         self._limit = configuration.get(options.YARN_DEPLOYMENT_TIMEOUT)
         self._deadline_s = time.monotonic() + self._limit.to_seconds()
+        self._next_check_s = 0.0 if configuration.get(options.YARN_QUEUE_CHECK) else math.inf
 
     def wait_for_job_manager(self) -> JobManagerAddress:
         """Wait until the JobManager is up and return its address.
 
         Raises:
-            NoResourceError: If the deployment times out.
+            NoResourceError: If the deployment times out, or the JobManager can never fit its queue.
             ClusterError: If the application ends first.
         """
         while True:
@@ -67,6 +72,8 @@ class StartUp:
             queue = (
                 self._cluster.resource_manager.queue(report.queue) if report and accepted else None
             )
+            if report is not None and accepted and not (report.host or report.containers):
+                self._check_queue_limits()
             status = reason(report, queue, self._spec)
             self._show_status(status)
             if time.monotonic() > self._deadline_s:
@@ -96,6 +103,20 @@ class StartUp:
                 return status
             time.sleep(POLL_S)
         return ""
+
+    def _check_queue_limits(self) -> None:
+        """Raise `NoResourceError` if the JobManager can never fit its queue."""
+        if time.monotonic() < self._next_check_s:
+            return
+        self._next_check_s = time.monotonic() + LIMITS_EVERY_S
+        manager = self._cluster.resource_manager
+        limits = queue_limits(manager.get, manager.setting, self._cluster.application_id)
+        if limits and (limit_reason := limits.job_manager_reason(self._spec.job_manager_mib)):
+            raise NoResourceError(
+                f"the JobManager can never fit its queue: {limit_reason}",
+                hint="request less memory (-jm) or use another queue (-qu); if the cluster adds "
+                f"nodes on demand, set {options.YARN_QUEUE_CHECK.key} to false",
+            )
 
     def _show_status(self, status: str) -> None:
         self._line.print_line(f"{self._cluster.application_id}: {status}")

@@ -119,6 +119,8 @@ CLUSTER = {
                 **{
                     "restarts": int,
                     "rescaled": str,
+                    "waiting": str,
+                    "waiting-since": int,
                     "checkpoint": NONE,
                     "diagnosis": [],
                     "applied": NONE,
@@ -164,6 +166,7 @@ JOB = {
         "status-counts": COUNTS,
         "plan": PLAN,
         # flowyarn extensions
+        "waiting-since": int,
         **{"waiting": str, "restarts": int, "diagnosis": [], "has-statements": bool},
     },
     "/jobs/{job}/plan": {"plan": PLAN},

@@ -34,7 +34,7 @@ from urllib.parse import urlsplit
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.config.memory import SKEIN_BYTES
+from flowyarn.config.memory import MIB, SKEIN_BYTES
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.hadoop.application_directory import (
     SECRET_FILE,
@@ -280,12 +280,15 @@ class _Attempt:
         if survivors:
             logger.info("Adopting TaskManagers %s", ", ".join(survivors))
         own_ip = await asyncio.to_thread(_own_ip, configuration, container)
+        job_manager_mib = configuration.get(options.JOBMANAGER_MEMORY) // MIB
+        checks_queue = configuration.get(options.YARN_QUEUE_CHECK)
         driver = YarnDriver(
             self._yarn,
             {"FLOW_JOBMANAGER": rpc, JOB_MANAGER_IP_VARIABLE: own_ip},
             memory_mib=self._specification.worker_memory_mib,
             application_id=container.application_id,
             resource_managers=yarn_rest.resource_managers(),
+            job_manager_mib=job_manager_mib if checks_queue else None,
         )
         driver.adopt(survivors)
         job_manager = JobManager(

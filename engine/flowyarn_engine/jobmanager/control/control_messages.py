@@ -161,6 +161,7 @@ Event = (
     | StorageResult
     | working.WorkerAllocated
     | working.WorkerEnded
+    | working.WorkersLimited
     | working.WorkersWait
     | working.NodesCounted
 )

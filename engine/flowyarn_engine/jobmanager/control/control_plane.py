@@ -138,6 +138,8 @@ class ControlPlane:
         self._hosts = ResourceView(self.resources, self.workers, settings.heartbeat_timeout_ms)
         self._connection_of: dict[str, int] = {}
         self._resource_on: dict[int, str] = {}
+        #: The time of each job's oldest slot request that is or was pending.
+        self._requested_ms: dict[str, int] = {}
         self._at_ms = 0
         #: Whether the number of slots may have changed. If so, `Workers.settle` must be called to
         #: request missing TaskManagers or cancel surplus requests. Initially true, so that the
@@ -210,6 +212,8 @@ class ControlPlane:
                 | working.NodesCounted()
             ):
                 self._to_workers(event)
+            case working.WorkersLimited():
+                self._fail_oversized_jobs(event)
         self._drain_commands()
         if self.workers is not None and self._slots_changed:
             self._slots_changed = False
@@ -230,6 +234,10 @@ class ControlPlane:
     def registered_on(self, connection: int) -> str | None:
         """Return the ID of the TaskManager registered on a connection, or None."""
         return self._resource_on.get(connection)
+
+    def waiting_since_ms(self, job_id: str) -> int:
+        """Return when a job began to wait for slots, or -1 if it is not waiting."""
+        return self._requested_ms[job_id] if self.resources.pending_slots(job_id) else -1
 
     def waiting_reason(self, job_id: str) -> str:
         """Return a one-line reason why a job is waiting for slots, or "" if it is not waiting."""
@@ -415,6 +423,29 @@ class ControlPlane:
                 connection = self._connection_of[command.peer]
                 self._out.append(Send(connection, pb.ToTaskManager(heartbeat=request)))
 
+    def _fail_oversized_jobs(self, limit: working.WorkersLimited) -> None:
+        """Fail the new jobs that wait for more slots than the cluster can ever have.
+
+        A job that has run did fit before, so it waits for the limit to be raised again.
+        """
+        assert self.workers is not None, "only a driver reports a limit"
+        slots_max = limit.workers_max * self.workers.settings.slots
+        for master in list(self.dispatcher.jobs()):
+            job_id = master.job_id
+            if master.has_run or not (pending := self.resources.pending_slots(job_id)):
+                continue
+            needed = pending + self.resources.slots_of(job_id)
+            if master.waits_for_slots and needed > max(slots_max, self.resources.total_slots()):
+                reason = failure(
+                    "NoResourceError",
+                    f"not enough slots: the job can never fit its queue: {limit.reason}",
+                    detail=self.waiting_reason(job_id),
+                    hint="lower the parallelism or the memory, raise "
+                    "taskmanager.numberOfTaskSlots, or use another queue; if the cluster adds "
+                    f"nodes on demand, set {options.YARN_QUEUE_CHECK.key} to false",
+                )
+                self._to_job(job_id, jobs.Fail(reason, limit.at_ms))
+
     def _await_client(self, job_id: str) -> None:
         """Restart a job's client heartbeat timeout, if the job must stop when its client exits."""
         master = self.dispatcher.job(job_id)
@@ -460,11 +491,14 @@ class ControlPlane:
                 self._out.append(command)
                 self._begin_job(command.graph, command.recovered)
             case jobs.JobEnded():
+                self._requested_ms.pop(command.job_id, None)
                 self._out += [command, StopTimer((CLIENT_TIMER, command.job_id))]
                 self._inner += self.dispatcher.handle(dispatching.Ended(command.job_id, at_ms))
             case jobs.ToTaskManager():
                 self._send(command.resource_id, command.message, command.if_leader)
             case RequestSlots():
+                if not self.resources.pending_slots(command.job_id):
+                    self._requested_ms[command.job_id] = at_ms
                 timeout_ms = self.slot_request_timeout_ms(command.job_id)
                 request = resources.SlotsRequested(
                     command.job_id, command.allocation_ids, timeout_ms

@@ -29,6 +29,10 @@ class WorkerListener(Protocol):
         """Report the number of nodes in the cluster. A driver that cannot count them never does."""
         ...
 
+    def limited(self, workers_max: int, reason: str) -> None:
+        """Report that the cluster can never have more than `workers_max` workers, and why."""
+        ...
+
 
 class WorkerDriver(Protocol):
     """A provider of TaskManagers.

@@ -9,6 +9,7 @@ from flowyarn_engine.jobmanager.resourcemanager.workers import (
     NodesCounted,
     WorkerAllocated,
     WorkerEnded,
+    WorkersLimited,
     WorkersWait,
 )
 
@@ -25,7 +26,9 @@ class WorkerEvents:
 
     def __init__(
         self,
-        post: Callable[[WorkerAllocated | WorkerEnded | WorkersWait | NodesCounted], None],
+        post: Callable[
+            [WorkerAllocated | WorkerEnded | WorkersLimited | WorkersWait | NodesCounted], None
+        ],
         now_ms: Callable[[], int],
     ) -> None:
         self._post = post
@@ -47,3 +50,7 @@ class WorkerEvents:
     def counted(self, nodes: int) -> None:
         """Post a `NodesCounted` event."""
         self._post(NodesCounted(nodes))
+
+    def limited(self, workers_max: int, reason: str) -> None:
+        """Post a `WorkersLimited` event."""
+        self._post(WorkersLimited(workers_max, reason, self._now_ms()))

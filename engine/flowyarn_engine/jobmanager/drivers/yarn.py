@@ -36,6 +36,8 @@ POLL_QUIET_S: Final = 1.0
 REASON_EVERY_S: Final = 2.0
 #: The interval in seconds at which YARN is asked for its number of nodes.
 NODES_EVERY_S: Final = 30.0
+#: The interval in seconds at which the queue's limits are read again while requests stay pending.
+LIMITS_EVERY_S: Final = 10.0
 #: The time in seconds that a TaskManager has to shut down before its container is killed.
 RELEASE_GRACE_S: Final = 5.0
 #: When a TaskManager disconnects, YARN is polled for the cause every EXPLAIN_PAUSE_S seconds, for
@@ -164,6 +166,8 @@ class YarnDriver:
         memory_mib: The container size, used to diagnose pending requests.
         application_id: The YARN application ID, used to diagnose pending requests.
         resource_managers: The REST addresses of YARN's ResourceManagers.
+        job_manager_mib: The size of the JobManager's container, used to compute how many
+            TaskManagers fit the queue. None disables that check.
     """
 
     def __init__(
@@ -174,7 +178,9 @@ class YarnDriver:
         memory_mib: int,
         application_id: str,
         resource_managers: list[str],
+        job_manager_mib: int | None = None,
     ) -> None:
+        self._job_manager_mib = job_manager_mib
         self._application = application
         self._environ = environ
         self._memory_mib = memory_mib
@@ -198,6 +204,8 @@ class YarnDriver:
         self._spawn(self._watch())
         self._spawn(self._poll_waiting_reason())
         self._spawn(self._poll_nodes(listener))
+        if self._job_manager_mib is not None:
+            self._spawn(self._poll_limits(listener, self._job_manager_mib))
 
     def adopt(self, survivors: dict[str, str]) -> None:
         """Take over the containers of the previous JobManager (see `YarnApplication.survivors`)."""
@@ -343,7 +351,7 @@ class YarnDriver:
         while True:
             await asyncio.sleep(REASON_EVERY_S)
             reason = ""
-            if any(not c.yarn_id and not c.kill_at_s for c in self._containers.values()):
+            if self._has_pending_requests():
                 query = partial(
                     yarn_rest.waiting_reason,
                     self._resource_managers,
@@ -356,6 +364,21 @@ class YarnDriver:
                 if reason:
                     logger.info("Waiting for TaskManagers: %s", reason)
                 self._listener.waits(reason)
+
+    async def _poll_limits(self, listener: WorkerListener, job_manager_mib: int) -> None:
+        """Report how many TaskManagers fit the queue while container requests are pending."""
+        while True:
+            await asyncio.sleep(REASON_EVERY_S)
+            if self._has_pending_requests():
+                limits = await asyncio.to_thread(
+                    yarn_rest.limits, self._resource_managers, self._application_id
+                )
+                if bound := limits and limits.task_managers_max(job_manager_mib, self._memory_mib):
+                    listener.limited(*bound)
+                await asyncio.sleep(LIMITS_EVERY_S - REASON_EVERY_S)
+
+    def _has_pending_requests(self) -> bool:
+        return any(not c.yarn_id and not c.kill_at_s for c in self._containers.values())
 
 
 def _translated(work: Callable[[], T]) -> T:

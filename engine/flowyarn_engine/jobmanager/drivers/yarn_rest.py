@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from flowyarn.errors import ConfigurationError
 from flowyarn.hadoop import site_files
+from flowyarn.hadoop.queue_limits import QueueLimits, queue_limits
 from flowyarn.hadoop.security.gssapi import Keytab
 from flowyarn.hadoop.security.tokens import RESOURCE_MANAGER_KIND, container_credentials
 from flowyarn.hadoop.web_client import HadoopWebClient
@@ -158,6 +159,21 @@ def waiting_reason(resource_managers: list[str], application_id: str, requested_
                 str(app.get("queue", "")), scheduler, metrics, nodes, requested_mib
             )
     return ""
+
+
+def limits(resource_managers: list[str], application_id: str) -> QueueLimits | None:
+    """Return the limits of the application's queue, or None if they are not certain."""
+    for address in resource_managers:
+
+        def get(path: str, address: str = address) -> dict[str, Any]:
+            return _request_json(f"{address}/ws/v1/cluster{path}")
+
+        def setting(key: str, address: str = address) -> str | None:
+            return (_get(f"{address}/conf?name={key}").get("property") or {}).get("value")
+
+        if (known_limits := queue_limits(get, setting, application_id)) is not None:
+            return known_limits
+    return None
 
 
 def _capacity_reason(

@@ -187,6 +187,8 @@ class JobSummary(Struct, frozen=True):
             A terminated job reports only its dead letters.
         applied: JSON that identifies the job's entry in the jobs.yaml manifest and the version of
             that entry. It is empty if the job was not deployed from a manifest.
+        waiting: A one-line description of the slots that the job waits for, or an empty string.
+        waiting_since_ms: The time at which the job began to wait for them, or -1.
     """
 
     id: str
@@ -204,6 +206,8 @@ class JobSummary(Struct, frozen=True):
     checkpoints: CheckpointsView | None
     findings: tuple[Finding, ...]
     applied: str
+    waiting: str
+    waiting_since_ms: int
 
 
 class JobView(JobSummary, frozen=True):
@@ -213,7 +217,6 @@ class JobView(JobSummary, frozen=True):
         root_failure: The failure that caused the job to fail or to restart most recently.
         failures: The failure history, oldest first.
         last_restarts: The most recent restarts, oldest first.
-        waiting: A one-line description of what the job is waiting for, or an empty string.
         plan_json: The "plan" field of the REST response.
         trend: The metric samples of the last hour, oldest first.
         exclusions: The hosts that the job avoids.
@@ -224,7 +227,6 @@ class JobView(JobSummary, frozen=True):
     root_failure: FailureView | None
     failures: tuple[FailureView, ...]
     last_restarts: tuple[Restart, ...]
-    waiting: str
     plan_json: str
     configuration: dict[str, str]
     cancel_on_client_exit: bool
@@ -328,8 +330,8 @@ def task_manager_views(plane: ControlPlane) -> list[TaskManagerView]:
     return views
 
 
-def job_summary(master: JobMaster, now_ms: int) -> JobSummary:
-    """Return the current summary of a job."""
+def job_summary(master: JobMaster, now_ms: int, plane: ControlPlane | None = None) -> JobSummary:
+    """Return the current summary of a job. Without `plane`, the job is not shown as waiting."""
     is_terminal = master.status.is_terminal_state()
     start = master.timestamps[JobStatus.INITIALIZING]
     end = master.timestamps[master.status] if is_terminal else -1
@@ -357,6 +359,8 @@ def job_summary(master: JobMaster, now_ms: int) -> JobSummary:
         if is_terminal
         else (*excluded_hosts(master.hosts.exclusions, now_ms), *master.findings),
         applied=master.graph.configuration.get(APPLIED, ""),
+        waiting=plane.waiting_reason(master.job_id) if plane else "",
+        waiting_since_ms=plane.waiting_since_ms(master.job_id) if plane else -1,
     )
 
 
@@ -380,7 +384,7 @@ def _checkpoints(master: JobMaster) -> CheckpointsView | None:
 def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
     """Return a snapshot of a job's full details for the REST server."""
     graph, root = master.graph, master.failures.root
-    summary = job_summary(master, now_ms)
+    summary = job_summary(master, now_ms, plane)
     restores = summary.checkpoints.history.restores if summary.checkpoints else ()
     return JobView(
         **asdict(summary),
@@ -389,7 +393,6 @@ def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
         root_failure=_failure(root) if root else None,
         failures=tuple(map(_failure, master.failures.history)),
         last_restarts=last_restarts(master, restores),
-        waiting=plane.waiting_reason(master.job_id),
         plan_json=graph.plan_json,
         configuration=dict(graph.configuration),
         cancel_on_client_exit=graph.cancel_on_client_exit,

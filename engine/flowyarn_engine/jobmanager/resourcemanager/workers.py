@@ -134,6 +134,14 @@ class Relocation(Struct, frozen=True):
 NO_RELOCATION = Relocation()
 
 
+class WorkersLimited(Struct, frozen=True):
+    """YARN's queue can never hold more than `workers_max` workers, for the one-line `reason`."""
+
+    workers_max: int
+    reason: str
+    at_ms: int
+
+
 class WorkerTimer(Struct, frozen=True):
     """A timer started by `Workers` has fired."""
 

@@ -77,7 +77,7 @@ function head(job, tools) {
       ["Duration", duration(job.duration)], ["Ended", timestamp(job["end-time"])], ["Type", job["job-type"].toLowerCase()],
       job.restarts ? ["Restarts", h("a", { href: `#/jobs/${job.jid}/checkpoints` }, count(job.restarts))] : null,
       job.logs ? ["Logs", job.logs.url ? h("a", { href: job.logs.url, title: job.logs.command }, "in YARN") : h("code", null, job.logs.command)] : null]),
-    job.waiting ? h("p", { class: "notice wait" }, withCode(`Waiting for slots: ${job.waiting}`)) : null,
+    job.waiting ? h("p", { class: "notice wait" }, "Waiting for slots since ", timestamp(job["waiting-since"]), withCode(`: ${job.waiting}`)) : null,
     job.diagnosis.map((finding) => h("p", { class: "notice wait", key: finding.sentence }, withCode(`${finding.sentence}. `),
       h("span", { class: "quiet" }, withCode(`Hint: ${finding.advice}.`)))),
     statusNotice(job));

@@ -35,6 +35,7 @@ function row(job) {
   return h("tr", { key: job.jid },
     h("td", { class: "name" }, h("a", { href: `#/jobs/${job.jid}`, title: job.name }, truncate(jobName(job))),
       h("span", { class: "mono quiet sub" }, job.jid),
+      job.waiting ? h("span", { class: "wrong" }, "Waiting for slots since ", timestamp(job["waiting-since"]), withCode(`: ${job.waiting}`)) : null,
       job.diagnosis.map((finding) => h("span", { class: "wrong", title: finding.advice.replaceAll("`", "") }, withCode(finding.sentence)))),
     h("td", null, badge(job.state)),
     h("td", null, progress(job.tasks)),

@@ -113,6 +113,7 @@ def test_job_details_match_flink_schema() -> None:
     assert vertex["tasks"]["SCHEDULED"] == 2
     assert vertex["metrics"]["read-records-complete"] is False, "no metrics are reported yet"
     assert "slot" in job["waiting"], "a waiting job must report the reason"
+    assert job["start-time"] <= job["waiting-since"] <= job["now"]
 
 
 def test_vertex_details_match_flink_schema() -> None:

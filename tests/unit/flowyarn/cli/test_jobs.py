@@ -97,6 +97,19 @@ def test_flow_list_shows_the_latest_checkpoint_and_restart_count_of_each_job(clu
     assert (entry["restarts"], entry["checkpoint"]) == (3, {"id": 17, "timestamp": 10_000})
 
 
+def test_flow_list_and_flow_info_show_what_a_job_waits_for_and_since_when(cluster, capsys):
+    waiting = job(A, "counts", "RUNNING", 1000) | {"duration": 730_000, "vertices": []}
+    waiting |= {"waiting": "asked for 2 slots, 0 free", "waiting-since": 10_000}
+    cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": [waiting]}
+    cluster.answers["GET", f"/v1/jobs/{A}"] = 200, waiting
+    cluster.answers["GET", f"/v1/jobs/{A}/exceptions"] = 200, {"exceptionHistory": {"entries": []}}
+    for command in (["list"], ["info", A]):
+        assert flow([*command, "-m", cluster.address]) == 0
+        lines = capsys.readouterr().out.splitlines()
+        assert "    waiting for: asked for 2 slots, 0 free" in lines
+        assert f"    waiting since: {at(10_000)} (12 min)" in lines
+
+
 def test_flow_info_shows_the_status_of_a_job(cluster, capsys):
     """Identical errors are shown once, and a failed job shows the command that resumes it."""
     details = job(A, "counts", "FAILED", 1000) | {"waiting": "", "diagnosis": []}
@@ -149,6 +162,8 @@ def test_flow_list_prints_jobs_as_json_with_the_json_option(jobs, capsys):
         "tasks": {},
         "restarts": 0,
         "rescaled": "",
+        "waiting": "",
+        "waiting-since": -1,
         "checkpoint": None,
         "diagnosis": [],
     }

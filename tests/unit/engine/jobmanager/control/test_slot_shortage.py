@@ -12,7 +12,10 @@ from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.jobmaster.restart_strategy import FixedDelay
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.monitoring import views
+from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
+from flowyarn_engine.rest import job_responses
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
@@ -208,3 +211,39 @@ def test_rescaling_of_a_waiting_job_is_answered_after_a_slot_timeout() -> None:
         assert last.response.savepoint is request
         assert last.response.failure.partition(":")[0] == answer
     assert runs(master)
+
+
+def requested(cluster: Cluster) -> list[str]:
+    return [c.worker_id for c in cluster.plane.commands if isinstance(c, working.RequestWorker)]
+
+
+def test_preempted_job_keeps_its_container_request_and_shows_what_it_waits_for() -> None:
+    cluster = Cluster(workers=WorkerSettings(slots=1))
+    master = cluster.run(2)
+    for worker_id in requested(cluster):
+        cluster.join(1, worker_id)
+    cluster.post(working.WorkerEnded("taskmanager-2", "preempted", cluster.now_ms))
+    cluster.advance(DELAY_MS)
+    since_ms = cluster.now_ms
+    cluster.post(working.WorkersWait("queue etl is full"))
+    cluster.post(working.WorkersLimited(1, "the queue has shrunk", cluster.now_ms))
+    for duration_ms in (TIMEOUT_MS, HOUR_MS, DELAY_MS):
+        cluster.advance(duration_ms)
+        entry = job_responses.job_summary(views.job_summary(master, cluster.now_ms, cluster.plane))
+        assert entry["waiting-since"] == since_ms
+        assert entry["waiting"].startswith("asked for 1 slot, 0 free")
+        assert entry["waiting"].endswith("queue etl is full")
+    assert not any(isinstance(c, working.ReleaseWorker) for c in cluster.plane.commands)
+    assert len(requested(cluster)) == 3
+    cluster.join(1, "taskmanager-3")
+    entry = job_responses.job_summary(views.job_summary(master, cluster.now_ms, cluster.plane))
+    assert runs(master) and (entry["waiting"], entry["waiting-since"]) == ("", -1)
+
+
+def test_only_a_new_job_that_exceeds_the_queue_fails_immediately() -> None:
+    cluster = Cluster(workers=WorkerSettings(slots=2))
+    fitting, oversized = cluster.run(4), cluster.run(5, job_id="2" * 32)
+    cluster.post(working.WorkersLimited(2, "queue etl is small", cluster.now_ms))
+    assert (fitting.status, oversized.status) == (JobStatus.RUNNING, JobStatus.FAILED)
+    assert oversized.failures.root is not None
+    assert "can never fit its queue: queue etl is small" in oversized.failures.root.failure.message

@@ -26,7 +26,7 @@ from flowyarn_engine.jobmanager.storage.job_store import JobStore
 from flowyarn_engine.rest import job_responses
 from flowyarn_engine.rest.archive_responses import archived_responses
 from flowyarn_engine.rpc.commands import failure
-from flowyarn_engine.rpc.control_pb2 import StartSlot
+from flowyarn_engine.rpc.control_pb2 import Failure, StartSlot
 from flowyarn_engine.rpc.link import BlobSource
 from tests.unit.engine.jobmanager.graphs import graph
 from tests.unit.engine.jobmanager.test_job_manager import Host
@@ -38,6 +38,7 @@ async def next_leader(
     directory: Path,
     coordinators: CoordinatorFactory | None = None,
     begins_empty: bool = False,
+    cause: Failure | None = None,
     **options: str,
 ) -> tuple[JobManager, JobPersistence]:
     """Start a JobManager that takes over leadership and has no TaskManagers."""
@@ -54,7 +55,7 @@ async def next_leader(
         archivist=Archivist(partial(archived_responses, configuration=configuration)),
     )
     job_manager.start()
-    await job_manager.recover(begins_empty=begins_empty)
+    await job_manager.recover(begins_empty=begins_empty, cause=cause)
     return job_manager, persistence
 
 
@@ -114,6 +115,41 @@ def test_recovered_job_retains_its_start_time_and_failures(tmp_path: Path) -> No
         await leave(third)
 
     asyncio.run(scenario())
+
+
+def test_hang_of_a_job_manager_stays_in_the_exception_history(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        first, _ = await next_leader(tmp_path)
+        await first.submit(graph("source"), {})
+        await leave(first)
+        for cause in (failure("JobManagerLost", "it hung"), None):
+            successor, _ = await next_leader(tmp_path, cause=cause)
+            details = successor.job_details(JOB)
+            assert [entry.failure.message for entry in details.failures] == ["it hung"]
+            await leave(successor)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_run", [True, False])
+def test_next_leader_restarts_a_job_without_slots_only_if_it_has_run(
+    tmp_path: Path, has_run: bool
+) -> None:
+    async def scenario() -> None:
+        job = graph("source")
+        job.configuration["execution.checkpointing.interval"] = "1 s"
+        first, persistence = await next_leader(tmp_path)
+        await first.submit(job, {})
+        if has_run:
+            persistence.deployed(JOB)
+        await leave(first)
+        second, _ = await next_leader(tmp_path, slot_request_timeout="1 ms")
+        while second.job_status(JOB) in (JobStatus.RUNNING, JobStatus.FAILING):
+            await second.wait_changed(JOB)
+        assert second.job_status(JOB) is (JobStatus.RESTARTING if has_run else JobStatus.FAILED)
+        await leave(second)
+
+    asyncio.run(asyncio.wait_for(scenario(), DEADLINE_S))
 
 
 def test_recovered_job_uses_its_original_checkpoint_directory(tmp_path: Path) -> None:

@@ -253,6 +253,28 @@ def test_startup_timeout_reports_free_queue_memory(
     assert "queue default is full" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("enabled", "error"), [("true", "never fit"), ("false", "did not start")])
+def test_job_manager_that_exceeds_its_queue_fails_without_waiting(
+    cluster: YarnCluster, yarn: Any, enabled: str, error: str
+) -> None:
+    application = {**RUNNING, "state": "ACCEPTED", "startedTime": 10**6, "elapsedTime": 0}
+    queue = {"queueName": "root.default", "maxResources": {"memory": 1000}}
+    yarn.answers |= {
+        f"/apps/{ID}": {"app": application},
+        "/info": {"clusterInfo": {"startedOn": 0}},
+        "/get-node-labels": {},
+        "/metrics": {"clusterMetrics": {"totalMB": 8192, "availableMB": 8192, "activeNodes": 1}},
+        "/scheduler": {
+            "scheduler": {"schedulerInfo": {"type": "fairScheduler", "rootQueue": queue}}
+        },
+    }
+    configuration = Configuration(
+        {"yarn.deployment.timeout": "0s", "yarn.queue-check.enabled": enabled}
+    )
+    with pytest.raises(NoResourceError, match=error):
+        StartUp(cluster, configuration, WANTED, StatusLine()).wait_for_job_manager()
+
+
 def test_waiting_for_task_managers_reports_insufficient_queue_capacity(
     cluster: YarnCluster, yarn: Any, job_manager: JobManager
 ) -> None:

@@ -42,8 +42,8 @@ class YarnNetworkTrial(NetworkTrial):
         kafka.new_topic(name=KAFKA_TOPIC)
         for node in yarn.nodes:
             self.probes += [
-                Probe("Kafka", node, kafka.host, kafka.address),
-                Probe("HDFS", node, hdfs.name_node, f"{hdfs.name_node}:9870"),
+                Probe("Kafka", node, [kafka.host], kafka.address),
+                Probe("HDFS", node, hdfs.hosts, f"{hdfs.name_node}:9870"),
             ]
         job = YarnJob(yarn, kafka, HEARTBEAT_TIMEOUT_S, RESTART_DELAY_S)
         self._job = stack.enter_context(job)
@@ -55,17 +55,11 @@ class YarnNetworkTrial(NetworkTrial):
         yarn, master, workers = self._yarn, self._job.master_node(), self._job.worker_nodes()
         nodes = list(dict.fromkeys([master, *workers]))
         links = cluster_links(master, workers)
-        links += server_links("Kafka", self._kafka.host, nodes)
-        links += server_links("HDFS", yarn.hdfs.name_node, nodes)
-        for node in nodes:
-            links += [
-                Link("HDFS", node, yarn.hdfs.hosts),
-                Link("HDFS", node, yarn.hdfs.data_nodes[:1]),
-                # With the short expiry interval, a fault between the ResourceManager and all nodes
-                # would only measure how long the NodeManagers take to register again.
-                Link(_RESOURCE_MANAGER, node, [yarn.resource_manager]),
-            ]
-        return links
+        links += server_links("Kafka", [self._kafka.host], nodes)
+        links += server_links("HDFS", yarn.hdfs.hosts, nodes)
+        # With the short expiry interval, a fault between the ResourceManager and all nodes would
+        # only measure how long the NodeManagers take to register again.
+        return links + [Link(_RESOURCE_MANAGER, node, [yarn.resource_manager]) for node in nodes]
 
     def inject(self) -> Injected:
         self.network.heal()  # NodeManagers take minutes to replace an evicted connection

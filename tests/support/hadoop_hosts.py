@@ -17,14 +17,13 @@ import shlex
 import subprocess
 import sys
 import urllib.request
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from client_environment import create_client_environment
 from deadline import DEADLINE_S
-from endless_output import Reader
 from hadoop_cluster import distribution
 from hadoop_cluster.configuration import write_directory
 from hadoop_cluster.masters import DATA_NODE, NAME_NODE, NODE_MANAGER, RESOURCE_MANAGER, Master
@@ -246,24 +245,6 @@ class Kafka(KafkaServer):
     def read(self, topic: str) -> list[Any]:
         with self._switch.entered():
             return super().read(topic)
-
-    @contextmanager
-    def following(self, topic: str) -> Iterator[Reader]:
-        """Provide a function that returns the newly committed values of a topic's partition 0."""
-        from confluent_kafka import Consumer, TopicPartition
-
-        settings = {"group.id": "reader", "isolation.level": "read_committed"}
-        with self._switch.entered():
-            consumer = Consumer({"bootstrap.servers": self.address, **settings})
-
-        def read() -> Iterator[str]:
-            for message in consumer.consume(100_000, 0):
-                assert message.error() is None, message.error()
-                yield message.value().decode()
-
-        with closing(consumer):
-            consumer.assign([TopicPartition(topic, 0, 0)])
-            yield read
 
     @property
     def _started(self) -> int:

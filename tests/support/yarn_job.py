@@ -12,8 +12,8 @@ from typing import Final, Self
 
 import psutil
 from confluent_kafka import Producer
-from endless_output import JOB, KEYS, Output
-from hadoop_hosts import EXPIRY_S, START_TIMEOUT_S, Kafka, Yarn
+from endless_output import JOB, KEYS, Output, committed_messages
+from hadoop_hosts import START_TIMEOUT_S, Kafka, Yarn
 from hosts import Host
 from processes import await_condition
 
@@ -45,8 +45,6 @@ class YarnJob:
             "restart-strategy.fixed-delay.delay": f"{restart_delay_s:g} s",
             # Send even small state to HDFS, so that the TaskManagers depend on it too.
             "execution.checkpointing.data-inline-threshold": 0,
-            # YARN allows two failed attempts in this interval, so it must shrink with the expiry.
-            "yarn.application-attempt-failures-validity-interval": f"{EXPIRY_S} s",
             "execution.state-recovery.lost-job": "ignore",
         }
         command = [
@@ -62,7 +60,7 @@ class YarnJob:
             writer.start()
             stack.callback(writer.join)
             stack.callback(self._closed.set)
-            read = stack.enter_context(kafka.following(output_topic))
+            read = committed_messages(kafka.address, output_topic, 1)
             self.output = stack.enter_context(closing(Output(read, _PARALLELISM)))
             assert self.output.wait(timeout_s=START_TIMEOUT_S) is not None, "the job has no output"
             self._stack = stack.pop_all()

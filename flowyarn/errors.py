@@ -223,6 +223,13 @@ class ClusterUnreachableError(ClusterError):
     """The cluster, or a service such as ZooKeeper or the Hive Metastore, is unreachable."""
 
 
+class DataConnectionError(ClusterError):
+    """A connection between two slots could not be opened, or was lost."""
+
+    #: The resource ID of the TaskManager at the other end.
+    peer = ""
+
+
 class NoResourceError(ClusterError):
     """The slots, memory or containers that a job needs are unavailable."""
 

@@ -776,12 +776,15 @@ JOBMANAGER_BIND_HOST: ConfigOption[str] = _option(
 )
 HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
     "heartbeat.interval", _DURATION, _s(10),
-    description="Interval between heartbeats of the JobManager and the TaskManagers.",
+    description="Interval between heartbeats of the JobManager and the TaskManagers. If it is not "
+    "set, it is at most a fifth of `heartbeat.timeout`.",
 )
 HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
     "heartbeat.timeout", _DURATION, _s(50),
     description="Time without a heartbeat after which a JobManager or TaskManager is considered "
-    "dead. A crashed process is detected immediately because its connection closes.",
+    "dead, and time without an answer from the other host after which a data connection fails. "
+    "The JobManager's value applies to the whole cluster. A crashed process is detected "
+    "immediately because its connection closes.",
 )
 ATTEMPTS_HISTORY: ConfigOption[int] = _option(
     "jobmanager.execution.attempts-history-size", _INTEGER, 16,

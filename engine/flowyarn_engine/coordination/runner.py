@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import heapq
 import itertools
-import math
 import queue
 import socket
 import threading
@@ -30,6 +29,7 @@ from flowyarn_engine.coordination.contract import CoordinatorContext, OperatorCo
 from flowyarn_engine.coordination.host import CANCEL, DRAIN, SUSPEND, OnEnd, OnMessage
 from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc.heartbeat import max_pause_s
 from flowyarn_engine.rpc.link import BlobSource
 from flowyarn_engine.taskmanager.diagnostics import task_logging
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
@@ -427,7 +427,7 @@ def main(connection: socket.socket) -> int:
 
     # After this process was paused, `request` asks the JobManager whether it may resume. `request`
     # must not wait for the reply, which would deadlock because this thread reads the replies.
-    pause_detector = watch(start.max_pause_ms / 1000 or math.inf, request, is_writer=False)
+    pause_detector = watch(max_pause_s(start.heartbeat_timeout_ms), request, is_writer=False)
     while (message := control.receive()) is not None and message.HasField("for_host"):
         number, inner = message.for_host.host, message.for_host.message
         if inner.HasField("start"):

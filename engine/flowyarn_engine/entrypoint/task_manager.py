@@ -193,8 +193,9 @@ class _Connector:
             host, route = await asyncio.to_thread(self._route, host, port)
             address = host_and_port(host, port)
         hosts = await asyncio.to_thread(data_hosts, configuration, self._host_name, route)
+        timeout_s = configuration.get(options.HEARTBEAT_TIMEOUT).to_seconds()
         try:
-            link = await grpc_link.connect(address, self._secret, certificates)
+            link = await grpc_link.connect(address, self._secret, certificates, timeout_s)
         except ClusterUnreachableError as error:
             raise self._unreachable(
                 address, f"from {route.local}: {error.detail or error.message}"

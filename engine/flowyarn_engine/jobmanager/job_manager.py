@@ -525,7 +525,7 @@ class JobManager:
                     job=master.job_information(),
                     epoch=self.epoch,
                     commits=bool(committing_sinks(master.graph)),
-                    max_pause_ms=self._plane.settings.heartbeat_timeout_ms // 2,
+                    heartbeat_timeout_ms=self._plane.settings.heartbeat_timeout_ms,
                 )
                 self._coordinators.start(start, command.message)
             case jm.ToCoordinators():

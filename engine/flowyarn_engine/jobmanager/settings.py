@@ -31,6 +31,8 @@ def settings(configuration: Configuration, workers: WorkerSettings | None = None
     get = configuration.get
     interval_ms = get(options.HEARTBEAT_INTERVAL).to_millis()
     timeout_ms = get(options.HEARTBEAT_TIMEOUT).to_millis()
+    if not configuration.contains(options.HEARTBEAT_INTERVAL):
+        interval_ms = max(1, min(interval_ms, timeout_ms // 5))
     if timeout_ms < interval_ms:
         raise ConfigurationError(
             f"heartbeat.timeout ({timeout_ms} ms) is less than heartbeat.interval "

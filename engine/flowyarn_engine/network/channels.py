@@ -51,6 +51,8 @@ class Sink(Protocol):
     on_unblocked: Callable[[], None]
     #: Called from any thread when the consumer has released the channel.
     on_released: Callable[[], None]
+    #: Called from any thread when the connection to the consumer is lost.
+    on_lost: Callable[[FlowyarnError], None]
     #: The bytes passed to this sink so far. A remote channel counts frame sizes, and a local
     #: channel counts estimated batch sizes.
     bytes_out: int
@@ -77,7 +79,7 @@ class Sink(Protocol):
         ...
 
 
-def ignore() -> None:
+def ignore(*_: object) -> None:
     """Do nothing. This is the default for callbacks that have not been set."""
 
 
@@ -109,6 +111,8 @@ class OutputChannel:
         self.on_withdrawn: Callable[[], None] = ignore
         #: Bytes sent so far.
         self.bytes_out = 0
+        #: The reason why the consumer is unreachable. The channel then stays blocked.
+        self.error: FlowyarnError | None = None
 
     @property
     def batch_rows(self) -> int:
@@ -146,6 +150,7 @@ class OutputChannel:
             self._sink = sink
             sink.on_unblocked = self._unblock
             sink.on_released = self.release
+            sink.on_lost = self._lost
             backlog, self._backlog = self._backlog, []
             takes_more = True
             try:
@@ -188,6 +193,12 @@ class OutputChannel:
         takes_more = sink.send(outgoing)
         self.bytes_out = sink.bytes_out
         return takes_more
+
+    def _lost(self, error: FlowyarnError) -> None:
+        with self._lock:
+            self.error = error
+            self._blocked.add(self.index)
+        self._wake(None)
 
     def _unblock(self) -> None:
         has_sent_records, self._has_sent_records = self._has_sent_records, False
@@ -236,6 +247,7 @@ class LocalChannel:
     ) -> None:
         self.on_unblocked: Callable[[], None] = ignore
         self.on_released: Callable[[], None] = ignore
+        self.on_lost: Callable[[FlowyarnError], None] = ignore
         self._bytes_max = bytes_max
         self._pace = pace
         self._on_element = on_element

@@ -85,7 +85,7 @@ class DataPlane:
     Args:
         start: The slot's startup message from the TaskManager.
         on_error: Called from any thread with an error that fails the whole slot. A lost connection
-            is instead raised by the gates that read from it.
+            is instead raised by the gates and partitions that use it.
         clock: The time source. Defaults to the system clock.
 
     Raises:
@@ -114,11 +114,14 @@ class DataPlane:
         self.locate = self._producers.locate
         #: The I/O loop of the slot, which the slot's main thread must run.
         self.io = IoLoop("flowyarn-io", on_error)
+        host = start.host_name or "localhost"
+        timeout_s = start.heartbeat_timeout_ms / 1000
         self._transport = Transport(
-            Identity(start.slot_id, start.task_manager, start.job.job_id, start.epoch),
+            Identity(start.slot_id, start.task_manager, start.job.job_id, start.epoch, host),
             start.secret,
             self.io,
             self._requested,
+            timeout_s or configuration.get(options.HEARTBEAT_TIMEOUT).to_seconds(),
             _certificates(start),
         )
         #: The address at which other slots reach this slot.

@@ -6,6 +6,9 @@ data that the socket does not accept immediately.
 
 Between slots on the same machine, large columnar payloads are transferred through shared memory
 (`shared_memory.py`).
+
+Only an END frame from the producer or a RELEASE frame from the consumer ends a channel. If the
+connection is lost before that, the tasks at both ends fail.
 """
 
 from __future__ import annotations
@@ -22,13 +25,14 @@ from itertools import islice
 from typing import Any, Final
 
 from flowyarn.errors import ClusterError, FlowyarnError
+from flowyarn.system import tcp
 from flowyarn_engine.network import codec
 from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import Outgoing, ignore
 from flowyarn_engine.network.codec import Decoder, Encoder, Frame
 from flowyarn_engine.network.credit import INITIAL_BYTES, ReceiveCredit, SendCredit
 from flowyarn_engine.network.elements import Element
-from flowyarn_engine.network.handshake import Identity
+from flowyarn_engine.network.endpoints import Endpoints, silence
 from flowyarn_engine.network.io_loop import IoLoop
 from flowyarn_engine.network.producers import ChannelKey
 from flowyarn_engine.network.shared_memory import PAYLOAD_BYTES_MIN, BorrowedBlocks, LentBlocks
@@ -138,6 +142,7 @@ class RemoteSink:
     def __init__(self, connection: Connection, number: int) -> None:
         self.on_unblocked: Callable[[], None] = ignore
         self.on_released: Callable[[], None] = ignore
+        self.on_lost: Callable[[FlowyarnError], None] = ignore
         self.number = number
         self.credit: SendCredit[Frame] = SendCredit()
         self.bytes_out = 0
@@ -173,7 +178,7 @@ class Connection:
 
     Args:
         sock: A connected, non-blocking socket. It is closed by `lost`.
-        peer: The identity of the remote slot.
+        ends: The two slots and their addresses.
         io: The slot's I/O loop.
         on_request: Called in the I/O loop with the channel key and a sink when a remote consumer
             requests a channel.
@@ -186,14 +191,15 @@ class Connection:
     def __init__(
         self,
         sock: socket.socket | TlsSocket,
-        peer: Identity,
+        ends: Endpoints,
         io: IoLoop,
         on_request: Callable[[ChannelKey, RemoteSink], None],
         on_closed: Callable[[Connection, FlowyarnError], None],
         staging: memoryview,
         blocks: Callable[[], LentBlocks] | None = None,
     ) -> None:
-        self.peer = peer
+        self.peer = ends.peer
+        self._ends = ends
         self._sock = sock
         self._fd = sock.fileno()
         self._io = io
@@ -202,6 +208,8 @@ class Connection:
         self._lock = threading.Lock()
         self._outbox: deque[Any] = deque()
         self._open = True
+        #: Whether a write has failed. A later write could succeed and leave a gap in the stream.
+        self._broken = False
         self._channels: dict[int, RemoteChannel] = {}
         self._sinks: dict[int, RemoteSink] = {}
         self._blocks = blocks
@@ -257,9 +265,7 @@ class Connection:
         """
         with self._lock:
             if not self._open:
-                # The connection is closed, so drop the frames and report no backpressure. `lost`
-                # notifies the producer's result partition that the channel was released.
-                return True
+                return False  # the producer waits until `lost` fails it
             for frame in frames:
                 if sink.credit.offer(frame, codec.HEADER.size + frame.length):
                     self._enqueue(frame, sink.number)
@@ -329,6 +335,8 @@ class Connection:
         The caller must hold the connection's lock.
         """
         outbox = self._outbox
+        if self._broken:
+            return
         while outbox and self._open:
             try:
                 sent = self._sock.sendmsg(list(islice(outbox, _BUFFERS_MAX)))
@@ -336,7 +344,7 @@ class Connection:
                 break
             except OSError as error:
                 self._io.call_soon(partial(self.lost, error.strerror or str(error)))
-                outbox.clear()
+                self._broken = True
                 return
             while sent and sent >= len(outbox[0]):
                 sent -= len(outbox.popleft())
@@ -344,9 +352,9 @@ class Connection:
                 outbox[0] = memoryview(outbox[0])[sent:]
         if outbox and not self._watched:
             self._watched = True
-            self._io.call_soon(self._watch)
+            self._io.call_soon(self._await_writable)
 
-    def _watch(self) -> None:
+    def _await_writable(self) -> None:
         if self._open:
             self._io.add_writer(self._fd, self._writable)
 
@@ -374,10 +382,19 @@ class Connection:
             self._io.add_reader(self._fd, self._readable)
             self._schedule_tls_read()
 
-    def lost(self, reason: str) -> None:
+    def watch(self, timeout_s: float) -> None:
+        """End this TCP connection when the peer's host has not answered for `timeout_s`."""
+        if not self._open:
+            return
+        if wait_s := tcp.seconds_to_timeout(self._sock, timeout_s):
+            self._io.call_later(wait_s * 1000, partial(self.watch, timeout_s))
+        else:
+            self.lost(silence(timeout_s), is_silent=True)
+
+    def lost(self, reason: str, *, is_silent: bool = False) -> None:
         """Close the connection and report its loss. Runs in the I/O loop.
 
-        Notifies the local producers and consumers that use the connection, and calls `on_closed`.
+        Fails the local producers and consumers of all open channels, and calls `on_closed`.
         """
         with self._lock:
             if not self._open:
@@ -387,9 +404,9 @@ class Connection:
             self._io.remove_reader(self._fd)
             self._io.remove_writer(self._fd)
             self._sock.close()
-        error = ClusterError(f"connection to {self.peer} lost", detail=reason)
+        error = self._ends.lost(reason, is_silent=is_silent)
         for sink in list(self._sinks.values()):
-            sink.on_released()
+            sink.on_lost(error)
         self._on_closed(self, error)
         for channel in list(self._channels.values()):
             channel.on_lost(error)
@@ -415,7 +432,7 @@ class Connection:
                     space = len(rest) + self._ahead
                     count = self._sock.recvmsg_into([rest, self._staging[: self._ahead]])[0]
                 if count == 0:
-                    self.lost("the peer closed the connection")
+                    self.lost("it was closed or reset by the other end")
                     return
                 self._parse(self._fill(count))
                 if count < space or not self._open:

@@ -150,6 +150,13 @@ class ResultPartition(Protocol):
         """Return whether every channel can accept another batch."""
         ...
 
+    def check_connections(self) -> None:
+        """Raise `DataConnectionError` if the connection to a consumer was lost.
+
+        The partition is not available from then on, so only a blocked task needs to check.
+        """
+        ...
+
     def batch_rows(self) -> int:
         """Return the maximum number of records that the task should emit in one batch.
 

@@ -26,7 +26,7 @@ from flowyarn.system.text import printable, shortened
 from flowyarn_engine.rpc.auth import NONCE_BYTES, new_nonce, prove, verify
 
 #: The version of the data protocol. It changes whenever frames (codec.py) or this handshake change.
-DATA_PROTOCOL: Final = 3
+DATA_PROTOCOL: Final = 4
 
 _HELLO = struct.Struct("<4sHBB")
 # The header of an identity or rejection message. It has the same size as the `_HELLO` header,
@@ -49,9 +49,10 @@ class Identity:
     task_manager: str
     job_id: str
     epoch: str
+    host: str = "localhost"
 
     def __str__(self) -> str:
-        return f"slot {self.slot_id} (task manager {self.task_manager})"
+        return f"slot {self.slot_id} of TaskManager {self.task_manager}"
 
 
 class HandshakeRejected(FlowyarnError):

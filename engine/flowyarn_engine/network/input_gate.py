@@ -60,7 +60,7 @@ class ChannelInputGate:
         """Return the next element of an unblocked channel, or None if none is available.
 
         Raises:
-            ClusterError: If the connection to a producer failed or was lost.
+            DataConnectionError: If the connection to a producer failed or was lost.
             FlowyarnError: If a remote producer reported that it could not send an element.
         """
         turns = self._turns

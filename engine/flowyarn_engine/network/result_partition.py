@@ -150,6 +150,12 @@ class ChannelResultPartition:
         """Return whether every channel can accept another batch."""
         return not self._blocked
 
+    def check_connections(self) -> None:
+        """Raise `DataConnectionError` if the connection to a consumer was lost."""
+        for index in self._blocked.copy():
+            if (error := self.channels[index].error) is not None:
+                raise error
+
     def batch_rows(self) -> int:
         """Return how many records the task should emit at once.
 

@@ -124,9 +124,9 @@ class TlsSocket:
         """Return the peer's address."""
         return self._tls.getpeername()
 
-    def getsockopt(self, level: int, name: int) -> int:
+    def getsockopt(self, level: int, name: int, size: int, /) -> bytes:
         """Return the value of a socket option."""
-        return self._tls.getsockopt(level, name)
+        return self._tls.getsockopt(level, name, size)
 
     def close(self) -> None:
         """Close the socket without sending a TLS close_notify alert.

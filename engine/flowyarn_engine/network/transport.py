@@ -8,14 +8,15 @@ loop.
 Slots of the same TaskManager use a Unix socket in a directory that only its owner can access. So do
 all slots of a cluster that is bound to loopback without TLS, which therefore has no data ports.
 Other connections use TCP, with TLS if the slot has certificates.
+
+A TCP connection fails if the peer's host does not answer for `heartbeat.timeout`, whether it is
+being opened, idle or in use. No deadline applies to the peer's process, which may be busy in user
+code for any length of time.
 """
 
 from __future__ import annotations
 
-import contextlib
-import errno
 import logging
-import os
 import shutil
 import socket
 import ssl
@@ -23,17 +24,20 @@ import tempfile
 import threading
 import time
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
 from flowyarn.errors import ClusterError, FlowyarnError
+from flowyarn.system import tcp
 from flowyarn.system.addresses import is_loopback
 from flowyarn_engine.network.connection import STAGING_BYTES, Connection, RemoteChannel, RemoteSink
-from flowyarn_engine.network.handshake import Handshake, HandshakeRejected, Identity
+from flowyarn_engine.network.endpoints import Endpoints, address_text, silence
+from flowyarn_engine.network.handshake import Handshake, Identity
 from flowyarn_engine.network.io_loop import IoLoop
+from flowyarn_engine.network.opening import AnySocket, Dial, Opening, family_of, short_path
 from flowyarn_engine.network.producers import ChannelKey, InputChannel
 from flowyarn_engine.network.shared_memory import LentBlocks
 from flowyarn_engine.network.tls_socket import TlsSocket
@@ -42,9 +46,8 @@ from flowyarn_engine.rpc.certificates import Certificates
 
 _log = logging.getLogger(__name__)
 
-AnySocket = socket.socket | TlsSocket
-
-#: The time in milliseconds that a peer has to authenticate before its connection is closed.
+#: The time in milliseconds that a client has to authenticate before its connection is closed. A
+#: slot that missed this deadline, because either slot was busy, connects again.
 HANDSHAKE_TIMEOUT_MS: Final = 10_000
 
 #: The maximum number of concurrent incoming handshakes. It is high because a job's slots all
@@ -59,17 +62,8 @@ _BACKLOG: Final = 1024
 #: autotuning, which was measured to use a third less CPU per record than any fixed size.
 _UNIX_BUFFER_BYTES: Final = 2 << 20
 
-#: The maximum length of a Unix socket path, in bytes. Linux accepts 107 bytes. A longer path is
-#: replaced with a short alias under /proc/self/fd.
-_UNIX_PATH_BYTES_MAX: Final = 100
-
 #: The time for which a listener pauses after `accept` fails, such as for lack of file descriptors.
 _ACCEPT_RETRY_MS: Final = 100
-
-#: The delay in milliseconds before retrying a connection to a Unix socket with a full backlog.
-_REDIAL_MS: Final = 5
-
-_HANDSHAKE_READ_BYTES: Final = 4096
 
 #: The minimum time in seconds between two log lines about refused connections.
 REJECTION_LOG_INTERVAL_S: Final = 10.0
@@ -83,6 +77,7 @@ class Transport:
         secret: The secret that authenticates connections.
         io: The slot's I/O loop.
         on_request: Called when a remote consumer requests a channel of this slot.
+        timeout_s: The value of `heartbeat.timeout`.
         certificates: The certificates for encrypting TCP connections. If None, connections are
             authenticated but not encrypted.
     """
@@ -93,8 +88,10 @@ class Transport:
         secret: bytes,
         io: IoLoop,
         on_request: Callable[[ChannelKey, RemoteSink], None],
+        timeout_s: float,
         certificates: Certificates | None = None,
     ) -> None:
+        self._timeout_s = timeout_s
         self._identity = identity
         self._certificates = certificates
         self._secret = secret
@@ -107,13 +104,13 @@ class Transport:
         self._own_directory: str | None = None
         #: The connections whose handshake is in progress, oldest first. The value is True for an
         #: incoming connection and False for an outgoing one.
-        self._opening: dict[_Opening, bool] = {}
+        self._opening: dict[Opening, bool] = {}
         self._rejected = _RejectionLog()
         self._connections: set[Connection] = set()
         self._by_slot: dict[str, Connection] = {}
         self._waiting: dict[str, list[tuple[ChannelKey, RemoteChannel]]] = {}
-        #: The IDs of the slots to which a connection attempt is in progress.
-        self._dialled: set[str] = set()
+        #: Slot ID -> the attempt to connect to that slot, until its handshake has ended.
+        self._dials: dict[str, Dial] = {}
 
     def listen(self, bind_host: str, work_dir: str, ports: Sequence[int] = (0,)) -> pb.DataAddress:
         """Open the slot's listening sockets and return their address.
@@ -127,7 +124,9 @@ class Transport:
                 `work_dir`.
         """
         address = pb.DataAddress(
-            slot_id=self._identity.slot_id, task_manager=self._identity.task_manager
+            slot_id=self._identity.slot_id,
+            task_manager=self._identity.task_manager,
+            host_name=self._identity.host,
         )
         try:
             if self._certificates is not None or not is_loopback(bind_host):
@@ -137,7 +136,7 @@ class Transport:
             unix = socket.socket(socket.AF_UNIX)
             self._listeners.append(unix)
             self._unix_path = self._choose_path(work_dir)
-            with _short(str(self._unix_path)) as name:
+            with short_path(str(self._unix_path)) as name:
                 unix.bind(name)
             unix.listen(_BACKLOG)
         except OSError as error:
@@ -173,6 +172,8 @@ class Transport:
             shutil.rmtree(self._own_directory, ignore_errors=True)
         if self._lent is not None:
             self._lent.close()
+        for dial in self._dials.values():
+            dial.close()
         for opening in list(self._opening):
             opening.close()
         for connection in list(self._connections):
@@ -189,8 +190,7 @@ class Transport:
             return
         self._waiting.setdefault(address.slot_id, []).append((key, channel))
         peer_connects = source.mutual and address.slot_id < self._identity.slot_id
-        if not peer_connects and address.slot_id not in self._dialled:
-            self._dialled.add(address.slot_id)
+        if not peer_connects and address.slot_id not in self._dials:
             self._dial(address)
 
     def _release(self, channel: RemoteChannel) -> None:
@@ -200,37 +200,47 @@ class Transport:
             waiting[:] = [entry for entry in waiting if entry[1] is not channel]
 
     def _dial(self, address: pb.DataAddress) -> None:
-        use_unix_socket = address.task_manager == self._identity.task_manager or not address.port
-        family = socket.AF_UNIX if use_unix_socket else _family(address.host)
-        failed = partial(self._failed, address)
-        try:
-            sock = socket.socket(family, socket.SOCK_STREAM)
-            sock.setblocking(False)
-            if use_unix_socket:  # a Unix socket connects or fails immediately
-                with _short(address.unix_path) as name:
-                    code = sock.connect_ex(name)
-            else:
-                code = sock.connect_ex((address.host, address.port))
-        except OSError as error:
-            reason = error.strerror or str(error)
-            if use_unix_socket and address.task_manager != self._identity.task_manager:
-                reason += "; it accepts only local connections (see taskmanager.bind-host)"
-            failed(reason)
-            return
-        if code == errno.EAGAIN and use_unix_socket:
-            sock.close()
-            self._io.call_later(_REDIAL_MS, partial(self._dial, address))
-        elif code in (0, errno.EINPROGRESS):
-            self._open(sock, address, on_failed=failed)
-        else:
-            sock.close()
-            failed(os.strerror(code))
+        dial = self._dials[address.slot_id] = Dial(
+            self._target(address),
+            self._timeout_s,
+            self._io,
+            partial(self._connected, address),
+            partial(self._dial_failed, address),
+        )
+        dial.start()
 
-    def _failed(self, address: pb.DataAddress, reason: str) -> None:
+    def _target(self, address: pb.DataAddress) -> str | tuple[str, int]:
+        """Return the path of a slot's Unix socket if it is usable, or else the host and port."""
+        if address.task_manager == self._identity.task_manager or not address.port:
+            return address.unix_path
+        return address.host, address.port
+
+    def _connected(self, address: pb.DataAddress, sock: socket.socket) -> None:
+        expiry = time.monotonic() + HANDSHAKE_TIMEOUT_MS / 1000
+
+        def failed(reason: str) -> None:
+            if time.monotonic() >= expiry:
+                self._dial(address)
+            else:
+                self._failed(address, reason)
+
+        opening = self._open(sock, address, failed)
+        opening.watch(self._timeout_s, partial(self._dial_failed, address, "", True))
+
+    def _dial_failed(self, address: pb.DataAddress, reason: str, is_silent: bool) -> None:
+        if is_silent:
+            reason = ": ".join(filter(None, (silence(self._timeout_s), reason)))
+        elif not address.port and address.task_manager != self._identity.task_manager:
+            reason += "; the other slot accepts only local connections (see taskmanager.bind-host)"
+        self._failed(address, reason, is_silent)
+
+    def _failed(self, address: pb.DataAddress, reason: str, is_silent: bool = False) -> None:
         """Handle a failed connection attempt by failing all channels that were waiting for it."""
-        slot = f"slot {address.slot_id} (task manager {address.task_manager})"
-        error = ClusterError(f"cannot connect to {slot}", detail=reason)
-        self._dialled.discard(address.slot_id)
+        dial, target = self._dials.pop(address.slot_id), self._target(address)
+        peer = Identity(address.slot_id, address.task_manager, "", "", address.host_name)
+        there = "" if isinstance(target, str) else address_text(family_of(target[0]), target)
+        ends = Endpoints(self._identity, peer, dial.local_address, there)
+        error = ends.not_opened(reason, is_silent=is_silent)
         for _, channel in self._waiting.pop(address.slot_id, ()):
             channel.on_lost(error)
 
@@ -250,7 +260,9 @@ class Transport:
         incoming = [opening for opening, is_incoming in self._opening.items() if is_incoming]
         if len(incoming) >= HANDSHAKES_MAX:
             incoming[0].close()
-        self._open(sock, None, on_failed=self._rejected)
+        too_slow = f"the handshake took longer than {HANDSHAKE_TIMEOUT_MS} ms"
+        opening = self._open(sock, None, self._rejected)
+        self._io.call_later(HANDSHAKE_TIMEOUT_MS, partial(opening.fail, too_slow))
 
     def _accept_again(self, listener: socket.socket) -> None:
         if listener in self._listeners:
@@ -258,9 +270,13 @@ class Transport:
 
     def _open(
         self, sock: socket.socket, dialled: pb.DataAddress | None, on_failed: Callable[[str], None]
-    ) -> None:
-        _tune(sock)
-        opening = _Opening(
+    ) -> Opening:
+        if sock.family == socket.AF_UNIX:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _UNIX_BUFFER_BYTES)
+        else:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            tcp.enable_probes(sock, self._timeout_s)
+        opening = Opening(
             sock,
             Handshake(self._identity, self._secret, is_client=dialled is not None),
             self._io,
@@ -270,9 +286,10 @@ class Transport:
             on_done=self._discard,
         )
         self._opening[opening] = dialled is None
-        opening.start(wait_connected=dialled is not None)
+        opening.start()
+        return opening
 
-    def _discard(self, opening: _Opening) -> None:
+    def _discard(self, opening: Opening) -> None:
         del self._opening[opening]
 
     def _encryption(
@@ -297,16 +314,20 @@ class Transport:
             sock.close()
             self._failed(dialled, f"the address now belongs to {peer}")
             return
+        if dialled is not None:
+            del self._dials[peer.slot_id]
+        ends = Endpoints(self._identity, peer, *_addresses(sock))
         blocks = self._blocks if _on_this_machine(sock) else None
         connection = Connection(
-            sock, peer, self._io, self._on_request, self._closed, self._staging, blocks
+            sock, ends, self._io, self._on_request, self._closed, self._staging, blocks
         )
         self._connections.add(connection)
-        self._dialled.discard(peer.slot_id)
         self._by_slot.setdefault(peer.slot_id, connection)
         for key, channel in self._waiting.pop(peer.slot_id, ()):
             connection.request(key, channel)
         connection.start(rest)
+        if sock.family != socket.AF_UNIX:
+            connection.watch(self._timeout_s)
 
     @cached_property
     def _staging(self) -> memoryview:
@@ -324,7 +345,7 @@ class Transport:
         self._connections.discard(connection)
         if self._by_slot.get(connection.peer.slot_id) is connection:
             del self._by_slot[connection.peer.slot_id]
-        _log.debug("%s (%s)", error.message, error.detail)
+        _log.debug("%s", error.message)
 
     def _choose_path(self, work_dir: str) -> Path:
         if not work_dir:
@@ -334,161 +355,9 @@ class Transport:
         return path
 
 
-@contextlib.contextmanager
-def _short(path: str) -> Iterator[str]:
-    """Yield `path`, or a shorter alias if `path` is too long for a Unix socket address.
-
-    The alias is valid only inside the `with` block. The socket must be in the slot's own directory,
-    even if that path is long, as it is on YARN. A directory with a shorter path elsewhere would be
-    left behind if the slot were killed.
-    """
-    if len(os.fsencode(path)) <= _UNIX_PATH_BYTES_MAX:
-        yield path
-        return
-    directory, name = os.path.split(path)
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        yield f"/proc/self/fd/{descriptor}/{name}"
-    finally:
-        os.close(descriptor)
-
-
-class _Opening:
-    """A connection whose handshake is in progress. Used only in the I/O loop."""
-
-    def __init__(
-        self,
-        sock: socket.socket,
-        handshake: Handshake,
-        io: IoLoop,
-        *,
-        encrypt: Callable[[socket.socket], TlsSocket] | None,
-        on_opened: Callable[[AnySocket, Identity, bytes], None],
-        on_failed: Callable[[str], None],
-        on_done: Callable[[_Opening], None],
-    ) -> None:
-        self._sock: AnySocket = sock
-        self._fd = sock.fileno()
-        self._encrypt = encrypt
-        self._encrypting: TlsSocket | None = None
-        self._handshake = handshake
-        self._io = io
-        self._on_opened = on_opened
-        self._on_failed = on_failed
-        self._on_done = on_done
-        self._over = False
-
-    def start(self, *, wait_connected: bool) -> None:
-        """Start the handshake, after the socket has connected if `wait_connected` is true."""
-        self._io.call_later(HANDSHAKE_TIMEOUT_MS, self._timed_out)
-        self._io.add_reader(self._fd, self._readable)
-        if wait_connected:
-            self._io.add_writer(self._fd, self._connected)
-        else:
-            self._begin()
-
-    def close(self) -> None:
-        """Abort the handshake and close the socket, unless the handshake has already ended."""
-        if not self._over:
-            self._detach()
-            self._sock.close()
-
-    def _connected(self) -> None:
-        self._io.remove_writer(self._fd)
-        code = self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        if code:
-            self._fail(os.strerror(code))
-        else:
-            self._begin()
-
-    def _begin(self) -> None:
-        """Start the authentication handshake, after a TLS handshake if TLS is configured."""
-        if self._encrypt is None:
-            self._advance(b"")
-            return
-        assert isinstance(self._sock, socket.socket)
-        try:
-            self._sock = self._encrypting = self._encrypt(self._sock)
-        except OSError as error:
-            self._fail(str(error))
-            return
-        self._continue_tls_handshake()
-
-    def _continue_tls_handshake(self) -> None:
-        assert self._encrypting is not None
-        self._io.remove_writer(self._fd)
-        try:
-            self._encrypting.do_handshake()
-        except ssl.SSLWantReadError:
-            return
-        except ssl.SSLWantWriteError:
-            self._io.add_writer(self._fd, self._continue_tls_handshake)
-            return
-        except OSError as error:
-            self._fail(f"TLS: {error}")
-            return
-        self._encrypting = None
-        self._advance(b"")
-        if not self._over:
-            # Data that arrived with the end of the TLS handshake is already buffered, so `select`
-            # would not report it.
-            self._readable()
-
-    def _readable(self) -> None:
-        if self._encrypting is not None:
-            self._continue_tls_handshake()
-            return
-        try:
-            data = self._sock.recv(_HANDSHAKE_READ_BYTES)
-        except BlockingIOError:
-            return
-        except OSError as error:
-            self._fail(error.strerror or str(error))
-            return
-        if data:
-            self._advance(data)
-        else:
-            self._fail("the other slot closed the connection before it was authenticated")
-
-    def _advance(self, data: bytes) -> None:
-        try:
-            # The reply is a few hundred bytes and the socket buffer is empty, so one send suffices
-            # unless the peer has disconnected.
-            reply = self._handshake.receive(data)
-            if reply:
-                self._sock.send(reply)
-        except HandshakeRejected as refused:
-            try:
-                self._sock.send(refused.reply)
-            except OSError:
-                pass  # the rejected peer may have disconnected already
-            self._fail(str(refused))
-            return
-        except (FlowyarnError, ValueError, TypeError, OSError) as error:
-            self._fail(str(error))
-            return
-        if self._handshake.peer is not None:
-            self._detach()
-            self._on_opened(self._sock, self._handshake.peer, self._handshake.rest)
-
-    def _timed_out(self) -> None:
-        if not self._over:
-            self._fail(f"the handshake took longer than {HANDSHAKE_TIMEOUT_MS} ms")
-
-    def _fail(self, reason: str) -> None:
-        self.close()
-        self._on_failed(reason)
-
-    def _detach(self) -> None:
-        self._over = True
-        self._io.remove_reader(self._fd)
-        self._io.remove_writer(self._fd)
-        self._on_done(self)
-
-
 def _first_free(host: str, ports: Sequence[int]) -> socket.socket:
     create = partial(
-        socket.create_server, family=_family(host), backlog=_BACKLOG, dualstack_ipv6=host == "::"
+        socket.create_server, family=family_of(host), backlog=_BACKLOG, dualstack_ipv6=host == "::"
     )
     for port in ports[:-1]:
         with suppress(OSError):
@@ -496,8 +365,13 @@ def _first_free(host: str, ports: Sequence[int]) -> socket.socket:
     return create((host, ports[-1]))
 
 
-def _family(host: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in host else socket.AF_INET
+def _addresses(sock: AnySocket) -> tuple[str, str]:
+    """Return the addresses of a socket's local and remote ends."""
+    local = address_text(sock.family, sock.getsockname())
+    try:
+        return local, address_text(sock.family, sock.getpeername())
+    except OSError:
+        return local, ""  # the peer has disconnected already
 
 
 def _on_this_machine(sock: AnySocket) -> bool:
@@ -506,14 +380,6 @@ def _on_this_machine(sock: AnySocket) -> bool:
         return sock.family == socket.AF_UNIX or sock.getsockname()[0] == sock.getpeername()[0]
     except OSError:
         return False  # the peer has disconnected already
-
-
-def _tune(sock: socket.socket) -> None:
-    if sock.family == socket.AF_UNIX:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _UNIX_BUFFER_BYTES)
-    else:
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
 class _RejectionLog:

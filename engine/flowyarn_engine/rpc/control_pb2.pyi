@@ -39,18 +39,20 @@ LIBRARY: CodeOwner
 FLOWYARN: CodeOwner
 
 class DataAddress(_message.Message):
-    __slots__ = ("slot_id", "task_manager", "host", "port", "unix_path")
+    __slots__ = ("slot_id", "task_manager", "host", "port", "unix_path", "host_name")
     SLOT_ID_FIELD_NUMBER: _ClassVar[int]
     TASK_MANAGER_FIELD_NUMBER: _ClassVar[int]
     HOST_FIELD_NUMBER: _ClassVar[int]
     PORT_FIELD_NUMBER: _ClassVar[int]
     UNIX_PATH_FIELD_NUMBER: _ClassVar[int]
+    HOST_NAME_FIELD_NUMBER: _ClassVar[int]
     slot_id: str
     task_manager: str
     host: str
     port: int
     unix_path: str
-    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., unix_path: _Optional[str] = ...) -> None: ...
+    host_name: str
+    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., unix_path: _Optional[str] = ..., host_name: _Optional[str] = ...) -> None: ...
 
 class ExecutionAttempt(_message.Message):
     __slots__ = ("id", "vertex_id", "subtask_index", "attempt_number", "has_run", "function_failed")
@@ -693,7 +695,7 @@ class ToTaskManager(_message.Message):
     def __init__(self, epoch: _Optional[str] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., registered: _Optional[_Union[Registered, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., allocate_slot: _Optional[_Union[AllocateSlot, _Mapping]] = ..., free_slot: _Optional[_Union[FreeSlot, _Mapping]] = ..., deploy_tasks: _Optional[_Union[DeployTasks, _Mapping]] = ..., cancel_tasks: _Optional[_Union[CancelTasks, _Mapping]] = ..., for_slot: _Optional[_Union[ForSlot, _Mapping]] = ..., heartbeat: _Optional[_Union[HeartbeatRequest, _Mapping]] = ..., log_request: _Optional[_Union[LogRequest, _Mapping]] = ..., shutdown: _Optional[_Union[Shutdown, _Mapping]] = ..., hadoop_tokens: _Optional[_Union[HadoopTokens, _Mapping]] = ..., slot_addresses: _Optional[_Union[SlotAddresses, _Mapping]] = ...) -> None: ...
 
 class StartSlot(_message.Message):
-    __slots__ = ("slot_id", "task_manager", "job", "blob_dir", "work_dir", "secret", "bind_host", "epoch", "in_process", "data_ports", "certificates", "sends_logs", "commits", "max_pause_ms", "managed_memory_bytes")
+    __slots__ = ("slot_id", "task_manager", "job", "blob_dir", "work_dir", "secret", "bind_host", "epoch", "in_process", "data_ports", "certificates", "sends_logs", "commits", "heartbeat_timeout_ms", "managed_memory_bytes", "host_name")
     SLOT_ID_FIELD_NUMBER: _ClassVar[int]
     TASK_MANAGER_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
@@ -707,8 +709,9 @@ class StartSlot(_message.Message):
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     SENDS_LOGS_FIELD_NUMBER: _ClassVar[int]
     COMMITS_FIELD_NUMBER: _ClassVar[int]
-    MAX_PAUSE_MS_FIELD_NUMBER: _ClassVar[int]
+    HEARTBEAT_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     MANAGED_MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    HOST_NAME_FIELD_NUMBER: _ClassVar[int]
     slot_id: str
     task_manager: str
     job: JobInformation
@@ -722,9 +725,10 @@ class StartSlot(_message.Message):
     certificates: Certificates
     sends_logs: bool
     commits: bool
-    max_pause_ms: int
+    heartbeat_timeout_ms: int
     managed_memory_bytes: int
-    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., job: _Optional[_Union[JobInformation, _Mapping]] = ..., blob_dir: _Optional[str] = ..., work_dir: _Optional[str] = ..., secret: _Optional[bytes] = ..., bind_host: _Optional[str] = ..., epoch: _Optional[str] = ..., in_process: bool = ..., data_ports: _Optional[_Iterable[int]] = ..., certificates: _Optional[_Union[Certificates, _Mapping]] = ..., sends_logs: bool = ..., commits: bool = ..., max_pause_ms: _Optional[int] = ..., managed_memory_bytes: _Optional[int] = ...) -> None: ...
+    host_name: str
+    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., job: _Optional[_Union[JobInformation, _Mapping]] = ..., blob_dir: _Optional[str] = ..., work_dir: _Optional[str] = ..., secret: _Optional[bytes] = ..., bind_host: _Optional[str] = ..., epoch: _Optional[str] = ..., in_process: bool = ..., data_ports: _Optional[_Iterable[int]] = ..., certificates: _Optional[_Union[Certificates, _Mapping]] = ..., sends_logs: bool = ..., commits: bool = ..., heartbeat_timeout_ms: _Optional[int] = ..., managed_memory_bytes: _Optional[int] = ..., host_name: _Optional[str] = ...) -> None: ...
 
 class Certificates(_message.Message):
     __slots__ = ("authority", "certificate", "key", "server_name")

@@ -11,8 +11,9 @@ cluster's owner. Between machines, it by default uses mutual TLS with the cluste
 (`certificates.py`). TLS prevents an attacker from eavesdropping, or from relaying the proofs to
 impersonate a peer.
 
-When the stream ends for any reason, the peer is considered dead. The TaskManager decides when to
-reconnect. This is the only package that imports grpc, and gRPC errors do not propagate out of it.
+When the stream ends for any reason, or is silent for `heartbeat.timeout`, the peer is considered
+dead. The TaskManager decides when to reconnect. This is the only package that imports grpc, and
+gRPC errors do not propagate out of it.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import socket
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -33,6 +35,7 @@ from flowyarn.errors import (
     ClusterUnreachableError,
     FlowyarnError,
 )
+from flowyarn.system import tcp
 from flowyarn.system.addresses import host_and_port
 from flowyarn.version import __version__
 from flowyarn_engine.rpc import auth
@@ -46,11 +49,8 @@ from flowyarn_engine.rpc.versions import check_compatible, hello
 HANDSHAKE_TIMEOUT_S = 10.0
 #: The size in bytes of the chunks in which blobs are sent.
 BLOB_CHUNK_BYTES = 1 << 20
-#: gRPC pings an idle connection every `KEEPALIVE_MS` and closes it if a ping is not answered within
-#: `KEEPALIVE_TIMEOUT_MS`. Pings are needed only for problems that heartbeats cannot detect, such as
-#: a router that drops idle connections.
-KEEPALIVE_MS = 20_000
-KEEPALIVE_TIMEOUT_MS = 10_000
+#: The value that turns off one of gRPC's timers.
+_NEVER = 2**31 - 1
 
 #: The value that gRPC's `read` returns at the end of a stream (the type stubs lack it).
 _EOF: Any = vars(grpc.aio)["EOF"]
@@ -69,11 +69,12 @@ IDLE_MS = 10_000
 _OPTIONS: list[tuple[str, int | str]] = [
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
-    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
-    ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.http2.max_pings_without_data", 0),
-    ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
+    # The heartbeats on the stream serve as keepalives. Each of these timers would close the
+    # connection during an outage that is shorter than `heartbeat.timeout`.
+    ("grpc.keepalive_time_ms", _NEVER),
+    ("grpc.keepalive_timeout_ms", _NEVER),
+    ("grpc.http2.ping_timeout_ms", _NEVER),
+    ("grpc.http2.settings_timeout", _NEVER),
     ("grpc.so_reuseport", 0),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
@@ -276,6 +277,8 @@ class _ServerLink:
 
     def send(self, message: pb.ToTaskManager) -> None:
         message.epoch = self._epoch
+        if message.HasField("registered"):
+            _enable_probes(self.peer, message.registered)
         self._outbox.put(message)
 
     def __aiter__(self) -> AsyncIterator[pb.ToJobManager]:
@@ -308,7 +311,16 @@ class _ServerLink:
 class GrpcJobManagerLink:
     """The gRPC implementation of `JobManagerLink`, created by `connect`."""
 
-    def __init__(self, channel: grpc.aio.Channel, call: Any, epoch: str, blob_proof: str) -> None:
+    def __init__(
+        self,
+        address: str,
+        channel: grpc.aio.Channel,
+        call: Any,
+        epoch: str,
+        blob_proof: str,
+        timeout_s: float,
+    ) -> None:
+        self._address = address
         self.epoch = epoch
         self._channel = channel
         self._call = call
@@ -316,7 +328,7 @@ class GrpcJobManagerLink:
         self._reason = ""
         self._inbox: MessageQueue[pb.ToTaskManager] = MessageQueue()
         self._outbox: MessageQueue[pb.ToJobManager] = MessageQueue()
-        self._reader = asyncio.ensure_future(self._read_all())
+        self._reader = asyncio.ensure_future(self._read_all(timeout_s))
         self._writer = asyncio.ensure_future(self._write_all())
 
     def send(self, message: pb.ToJobManager) -> None:
@@ -363,25 +375,26 @@ class GrpcJobManagerLink:
         self._inbox.end()
         self._outbox.end()
 
-    async def _read_all(self) -> None:
+    async def _read_all(self, silence_s: float | None) -> None:
         reason = "the JobManager closed the connection"
-        silence_s: float | None = None
         try:
             while True:
                 async with asyncio.timeout(silence_s):
                     message = await self._call.read()
                 if message is _EOF:
                     break
-                # The JobManager sends heartbeats only after this TaskManager has registered, so
-                # enable the heartbeat timeout only then.
-                if message.HasField("registered"):
+                if message.HasField("registered"):  # both ends use the JobManager's timeout
                     silence_s = message.registered.heartbeat_timeout_ms / 1000 or None
+                    _enable_probes(self._address, message.registered)
                 self._inbox.put(message)
         except TimeoutError:  # the JobManager hangs, or its machine is down
-            reason = f"the JobManager sent no heartbeat for {silence_s:g} s (heartbeat.timeout)"
+            reason = (
+                f"the JobManager at {self._address} sent no heartbeat for {silence_s:g} s "
+                "(heartbeat.timeout)"
+            )
             self._call.cancel()
         except grpc.RpcError as error:
-            reason = f"the connection to the JobManager was lost: {_details(error)}"
+            reason = f"the connection to {self._address} was lost: {_details(error)}"
         finally:
             self._end(reason)
 
@@ -393,7 +406,10 @@ class GrpcJobManagerLink:
 
 
 async def connect(
-    address: str, secret: bytes, certificates: Certificates | None = None
+    address: str,
+    secret: bytes,
+    certificates: Certificates | None = None,
+    timeout_s: float = 50.0,
 ) -> GrpcJobManagerLink:
     """Connect to a JobManager and perform the handshake.
 
@@ -401,6 +417,7 @@ async def connect(
         address: "host:port", or "unix:" followed by a socket path.
         secret: The cluster secret.
         certificates: The TLS credentials, or None for an unencrypted connection.
+        timeout_s: The value of `heartbeat.timeout` until the JobManager has sent its own.
 
     Raises:
         ClusterUnreachableError: If no JobManager responds at the address, or the TLS handshake
@@ -438,7 +455,32 @@ async def connect(
                 detail=f"waited {HANDSHAKE_TIMEOUT_S:g} s for its first message",
             ) from error
         raise
-    return GrpcJobManagerLink(channel, call, epoch, blob_proof)
+    return GrpcJobManagerLink(address, channel, call, epoch, blob_proof, timeout_s)
+
+
+def _enable_probes(peer: str, registered: pb.Registered) -> None:
+    """Make the connection to `peer` resume within seconds when a network outage ends.
+
+    gRPC has no option for the retransmission interval and does not expose its sockets. They are
+    found among the process's file descriptors by the peer's port, which ends the address `peer`.
+    """
+    port = peer.rpartition(":")[2]
+    if peer.startswith("unix:") or not port.isdigit():
+        return
+    for descriptor in os.listdir("/dev/fd"):
+        with contextlib.suppress(OSError), _borrowed(int(descriptor)) as sock:
+            if sock.family != socket.AF_UNIX and sock.getpeername()[1:2] == (int(port),):
+                tcp.enable_probes(sock, registered.heartbeat_timeout_ms / 1000)
+
+
+@contextlib.contextmanager
+def _borrowed(descriptor: int) -> Iterator[socket.socket]:
+    """Yield a socket object that leaves `descriptor` open."""
+    sock = socket.socket(fileno=descriptor)
+    try:
+        yield sock
+    finally:
+        sock.detach()
 
 
 async def _client_handshake(call: Any, secret: bytes) -> tuple[str, str]:

@@ -6,12 +6,22 @@ reads no clock.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Hashable
 from typing import Generic, TypeVar
 
 from msgspec import Struct
 
 K = TypeVar("K", bound=Hashable)
+
+
+def max_pause_s(timeout_ms: int) -> float:
+    """Return how long a process can stall before it may have been declared dead and replaced.
+
+    This is half the timeout, because the last heartbeat may be an interval old when a stall begins.
+    A timeout of 0 stands for a process that nothing monitors.
+    """
+    return timeout_ms / 2000 or math.inf
 
 
 class Tick(Struct, frozen=True):

@@ -99,10 +99,8 @@ class TaskExecutor:
         self._background: set[asyncio.Future[None]] = set()
         self._released = asyncio.Event()
         self._closed: asyncio.Future[None] | None = None
-        #: The longest time in milliseconds for which a slot process can safely be stalled, or 0 if
-        #: unknown. After a longer stall, the JobManager may have declared this TaskManager dead and
-        #: replaced its slots.
-        self._max_pause_ms = 0
+        #: The JobManager's `heartbeat.timeout`, or 0 before the registration.
+        self._heartbeat_timeout_ms = 0
         #: Set when the JobManager has accepted the registration.
         self.registered = asyncio.Event()
 
@@ -129,6 +127,7 @@ class TaskExecutor:
                     "Lost the connection to the JobManager: %s", self._link.closed_reason
                 )
                 await self._release_all("the connection to the JobManager was lost")
+                self._spawn(self._link.close())
 
     async def _connect_with_retries(self) -> JobManagerLink:
         """Connect to the JobManager, retrying with exponential backoff until the timeout."""
@@ -189,9 +188,7 @@ class TaskExecutor:
                 self._execute(slots.Send(pb.ToJobManager(log_chunk=chunk)))
             case "registered":
                 logger.info("Registered with the JobManager as %s", self.info.resource_id)
-                # Tolerate process stalls of only half the heartbeat timeout, because the last
-                # heartbeat may already be one heartbeat interval old when a stall begins.
-                self._max_pause_ms = message.registered.heartbeat_timeout_ms // 2
+                self._heartbeat_timeout_ms = message.registered.heartbeat_timeout_ms
                 self.registered.set()
             case "refused":
                 raise ClusterError(
@@ -256,7 +253,8 @@ class TaskExecutor:
             epoch=self._link.epoch,
             data_ports=self._settings.ports_of_slot(command.index),
             certificates=vars(self._certificates) if self._certificates else None,
-            max_pause_ms=self._max_pause_ms,
+            heartbeat_timeout_ms=self._heartbeat_timeout_ms,
+            host_name=self.info.host,
             managed_memory_bytes=self._settings.managed_slot_bytes,
         )
         cleanup = ExitStack()  # releases the slot's files when its process exits

@@ -6,6 +6,7 @@ import contextlib
 import multiprocessing
 import os
 import random
+import re
 import signal
 import socket
 import threading
@@ -26,7 +27,7 @@ from processes import await_condition
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.transformations import PartitionerKind, PartitionerSpec
-from flowyarn.errors import ClusterError, FlowyarnError
+from flowyarn.errors import ClusterError, DataConnectionError, FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.graph import job_graph_pb2 as jg
 from flowyarn_engine.network import transport
@@ -37,6 +38,7 @@ from flowyarn_engine.network.producers import InputChannel
 from flowyarn_engine.network.result_partition import ChannelResultPartition
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import issue_certificates
+from flowyarn_engine.taskmanager.failures.error_report import failure_of
 
 pytestmark = pytest.mark.integration
 
@@ -380,11 +382,16 @@ def test_killed_peer_is_detected_and_named_in_error(planes: Planes) -> None:
     os.kill(pid, signal.SIGKILL)
     with pytest.raises(ClusterError) as caught:
         reader.next()
-    assert caught.value.message == "connection to slot p (task manager tm) lost"
+    route = rf"from localhost \(127.0.0.1:\d+\) to localhost \(127.0.0.1:{address.port}\)"
+    if planes.way == "unix":
+        route = "between two slots on localhost"
+    assert re.match(f"the data connection {route} was lost: ", caught.value.message)
+    assert "the other end is slot p of TaskManager tm" in str(caught.value)
+    assert failure_of(caught.value).peer == "tm"
 
 
 @pytest.mark.slow(after=1)
-def test_producer_continues_when_consumer_is_killed(planes: Planes) -> None:
+def test_producer_fails_when_consumer_is_killed(planes: Planes) -> None:
     def consume(plane: DataPlane) -> None:
         reader = Reader(gate(plane, ("a", 0, pb.DataAddress.FromString(address))))
         reader.next()
@@ -407,11 +414,38 @@ def test_producer_continues_when_consumer_is_killed(planes: Planes) -> None:
         assert time.monotonic() < deadline
     awake.clear()
     os.kill(pid, signal.SIGKILL)
-    while not partition.available():
-        assert awake.wait(DEADLINE_S)
-        awake.clear()
-    partition.emit(RecordBatch.from_rows([1]))
-    partition.close(discard=False)
+    with pytest.raises(DataConnectionError, match="the other end is slot c "):
+        while awake.wait(DEADLINE_S):
+            awake.clear()
+            partition.check_connections()
+    assert not partition.available()
+
+
+@pytest.mark.slow(after=1)
+def test_slot_that_cannot_run_during_the_handshake_is_awaited(
+    planes: Planes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A stopped process stands for a slot whose user function holds the GIL."""
+    monkeypatch.setattr(transport, "HANDSHAKE_TIMEOUT_MS", 100)
+
+    def produce(plane: DataPlane) -> None:
+        transport.HANDSHAKE_TIMEOUT_MS = 100  # type: ignore[misc]
+        emit_all(plane, repeat_rows(1))
+
+    address, pid = planes.fork("p", produce)
+    os.kill(pid, signal.SIGSTOP)
+    plane = planes.here("c", heartbeat_timeout_ms=200)
+    input_gate = gate(plane, ("a", 0, address))
+    wait_for(lambda: plane._transport._opening)
+    time.sleep(0.5)  # longer than both timeouts
+
+    # Now the consumer stalls, so that the producer's deadline for the handshake expires.
+    def stall() -> None:
+        os.kill(pid, signal.SIGCONT)
+        time.sleep(0.5)
+
+    plane.io.call_soon(stall)
+    assert len(Reader(input_gate).to_the_end(1)[0]) == 101
 
 
 @pytest.mark.slow(after=1)
@@ -461,7 +495,7 @@ def test_connection_error_names_unreachable_slot(planes: Planes) -> None:
         pb.DataAddress(slot_id="gone", task_manager="tm", unix_path="/nonexistent/data.sock"),
         pb.DataAddress(slot_id="gone", task_manager="far", host="127.0.0.1", port=1),
     ):
-        with pytest.raises(ClusterError, match=r"cannot connect to slot gone \(task manager"):
+        with pytest.raises(ClusterError, match=r"(?s)cannot open a data connection .* slot gone"):
             Reader(gate(plane, ("a", 0, address))).next()
 
 

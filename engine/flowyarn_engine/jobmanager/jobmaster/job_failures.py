@@ -17,7 +17,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 #: The error classes reported by a task that lost its connection to another task. Such an error is
 #: treated as a consequence of another failure, unless its traceback contains user code.
-SECONDARY = frozenset({"ClusterError"})
+SECONDARY = frozenset({"ClusterError", "DataConnectionError"})
 
 
 class JobFailures:

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import flowyarn
 import flowyarn_engine
-from flowyarn.errors import FlowyarnError, StateError, TaskCancelled
+from flowyarn.errors import DataConnectionError, FlowyarnError, StateError, TaskCancelled
 from flowyarn.system.text import short
 from flowyarn_engine.rpc import control_pb2 as pb
 
@@ -60,6 +60,8 @@ def failure_of(error: BaseException, *, task: str = "", operator: str | None = N
         failure.detail = _truncate("\n".join(filter(None, (error.detail, failure.detail))))
         failure.hint = _truncate(error.hint or "")
         failure.suppresses_restarts = error.suppresses_restarts
+        if isinstance(error, DataConnectionError):
+            failure.peer = error.peer
     elif isinstance(error, ImportError) or _is_missing_pickled_attribute(error):
         failure.hint = _import_hint(error)
         failure.suppresses_restarts = True  # a restart would fail to import the same module

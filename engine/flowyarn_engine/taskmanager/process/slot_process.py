@@ -9,7 +9,6 @@ socket means that the TaskManager has exited, and this process then exits too.
 from __future__ import annotations
 
 import logging
-import math
 import os
 import socket
 import threading
@@ -21,6 +20,7 @@ from flowyarn.system.pause_detector import PauseDetector, watch
 from flowyarn_engine.network.connect import DataPlane
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.frames import FrameDecoder, encode
+from flowyarn_engine.rpc.heartbeat import max_pause_s
 from flowyarn_engine.taskmanager.diagnostics import task_logging
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.process import slot_environment
@@ -157,8 +157,7 @@ def start_pause_detector(control: ControlSocket, start: pb.StartSlot) -> PauseDe
     lets the slot resume.
     """
     question = pb.FromSlot(process_paused=pb.ProcessPaused())
-    limit_s = start.max_pause_ms / 1000 or math.inf
-    return watch(limit_s, lambda: control.send(question))
+    return watch(max_pause_s(start.heartbeat_timeout_ms), lambda: control.send(question))
 
 
 def _read_control(control: ControlSocket, slot: Slot, pause_detector: PauseDetector) -> None:

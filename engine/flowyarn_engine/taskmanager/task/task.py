@@ -206,6 +206,9 @@ class Task:
             outcome = self._next_action()
         self.work.paused()
         self.times.paused(time.perf_counter(), outcome)
+        if outcome is Outcome.BLOCKED:
+            for partition in self.partitions:
+                partition.check_connections()
         return outcome
 
     def on_idle(self, seconds: float) -> None:

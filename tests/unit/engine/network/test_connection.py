@@ -23,6 +23,7 @@ from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import Outgoing
 from flowyarn_engine.network.connection import STAGING_BYTES, Connection, RemoteChannel, RemoteSink
 from flowyarn_engine.network.elements import Barrier, Watermark
+from flowyarn_engine.network.endpoints import Endpoints
 from flowyarn_engine.network.handshake import Identity
 from flowyarn_engine.network.io_loop import IoLoop
 from flowyarn_engine.network.shared_memory import BLOCKS, LentBlocks
@@ -54,7 +55,7 @@ class Pair:
         self.producer, self.consumer = (
             Connection(
                 endpoint,
-                Identity(name, "tm", "job", "1"),
+                Endpoints(Identity("this", "tm", "job", "1"), Identity(name, "tm", "job", "1")),
                 self.io,
                 self._requested,
                 self._ended,
@@ -233,15 +234,17 @@ def test_producer_failure_is_reported_to_consumer(pair: Pair) -> None:
 def test_connection_loss_is_reported_to_both_ends(pair: Pair) -> None:
     sink, _ = pair.channel(1)
     released = threading.Event()
-    sink.on_released = released.set
+    sink.on_released, sink.on_lost = released.set, pair.lost.append
     pair.on_io(partial(pair.consumer.lost, "it was cut"))
-    assert released.wait(DEADLINE_S)
-    assert str(pair.lost[0]).startswith("connection to slot producer (task manager tm) lost")
+    await_condition(lambda: len(pair.lost) == 2)
+    assert "was lost: it was cut" in str(pair.lost[0])
+    assert "the other end is slot consumer of TaskManager tm" in str(pair.lost[1])
     assert sorted(pair.ends) == [
-        "slot consumer (task manager tm)",
-        "slot producer (task manager tm)",
+        "slot consumer of TaskManager tm",
+        "slot producer of TaskManager tm",
     ]
-    sink.send(Outgoing(Watermark(1), shared=False))  # dropped: the consumer is gone
+    assert not released.is_set()
+    assert not sink.send(Outgoing(Watermark(1), shared=False))
 
 
 def test_producer_exceeding_credit_is_disconnected(pair: Pair) -> None:

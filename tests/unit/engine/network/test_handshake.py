@@ -127,7 +127,7 @@ def test_slots_of_other_jobs_or_leader_epochs_are_rejected(server: Identity, nam
     client, refusing = pair(server=server)
     reply = client.receive(refusing.receive(client.receive(b"")))
     with pytest.raises(
-        HandshakeRejected, match=f"slot slot-a .task manager tm-1. {named}"
+        HandshakeRejected, match=f"slot slot-a of TaskManager tm-1 {named}"
     ) as refused:
         refusing.receive(reply)
     with pytest.raises(ClusterError, match=named):

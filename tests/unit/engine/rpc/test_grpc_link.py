@@ -94,7 +94,9 @@ def test_link_closes_after_job_manager_heartbeat_timeout() -> None:
         job_manager.links[0].send(pb.ToTaskManager(registered=registered))
         messages = [message async for message in tm]
         assert [message.HasField("registered") for message in messages] == [True]
-        assert tm.closed_reason == "the JobManager sent no heartbeat for 0.02 s (heartbeat.timeout)"
+        assert tm.closed_reason == (
+            f"the JobManager at {address} sent no heartbeat for 0.02 s (heartbeat.timeout)"
+        )
         assert await asyncio.wait_for(job_manager.ended.get(), DEADLINE_S)
         await tm.close()
 

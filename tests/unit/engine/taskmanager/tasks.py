@@ -86,6 +86,9 @@ class Partition:
     def broadcast(self, element: ControlElement) -> None:
         self.out.append(element)
 
+    def check_connections(self) -> None:
+        pass
+
     def available(self) -> bool:
         return not self.full
 

@@ -1,0 +1,84 @@
+"""Detection of TCP connections that no longer carry packets.
+
+The kernel sends the probes, and the peer's kernel answers them. A peer process that is busy, holds
+the GIL or has stopped reading therefore still counts as reachable.
+
+The decision is not left to `TCP_USER_TIMEOUT`. Linux also applies that timeout while a reachable
+peer keeps its receive window closed, and would disconnect a slow consumer.
+"""
+
+from __future__ import annotations
+
+import math
+import socket
+import struct
+import sys
+from contextlib import suppress
+from typing import Final, Protocol
+
+#: The longest interval between two probes or retransmissions, in seconds. It bounds the time until
+#: data flows again after an outage.
+PROBE_INTERVAL_MAX_S: Final = 8
+
+#: The socket option that limits the retransmission backoff (Linux 6.15). Python has no name for it.
+_TCP_RTO_MAX_MS: Final = 44
+
+#: The time after which Linux itself drops a connection without progress. Setting it overrides
+#: `net.ipv4.tcp_retries2`. It is finite, because it also applies to the sockets of a dead process.
+_KERNEL_TIMEOUT_MS: Final = 6 * 3600 * 1000
+
+#: The largest value of `TCP_KEEPCNT` that Linux accepts.
+_PROBES_MAX: Final = 127
+
+#: These fields of Linux's `struct tcp_info`: the unanswered retransmissions and probes, and the
+#: milliseconds since the last data and the last acknowledgment arrived.
+_INFO: Final = struct.Struct("=2xBB48xII")
+
+#: The time in seconds between checks of a silent connection that has too few unanswered packets.
+_RECHECK_S: Final = 0.5
+
+
+class ProbedSocket(Protocol):
+    """A TCP socket, or a wrapper of one."""
+
+    def getsockopt(self, level: int, name: int, size: int, /) -> bytes:
+        """Return the value of a socket option."""
+        ...
+
+
+def enable_probes(sock: socket.socket, timeout_s: float) -> None:
+    """Make the kernel probe an idle connection often enough to judge it within `timeout_s`."""
+    # Shorter intervals are not better. While a host has no route, Linux drops a connection after 15
+    # probes, whatever the timeout.
+    interval_s = max(1, min(math.ceil(timeout_s / 10), PROBE_INTERVAL_MAX_S))
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in (
+        ("TCP_KEEPIDLE", interval_s),
+        ("TCP_KEEPALIVE", interval_s),  # the name of TCP_KEEPIDLE on macOS
+        ("TCP_KEEPINTVL", interval_s),
+        ("TCP_KEEPCNT", max(2, min(math.ceil(timeout_s / interval_s), _PROBES_MAX))),
+        ("TCP_USER_TIMEOUT", _KERNEL_TIMEOUT_MS),
+    ):
+        if hasattr(socket, option):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+    if sys.platform == "linux":
+        with suppress(OSError):  # an older kernel doubles the interval up to two minutes
+            sock.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, interval_s * 1000)
+
+
+def seconds_to_timeout(sock: ProbedSocket, timeout_s: float) -> float:
+    """Return 0 if the peer's host has not answered for `timeout_s`, or else when to ask again.
+
+    The socket must be connected and have its probes enabled. On systems other than Linux, the
+    result is never 0, and the kernel closes the connection when too many probes are unanswered.
+    """
+    if sys.platform != "linux":
+        return timeout_s
+    info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)
+    retransmissions, probes, since_data_ms, since_ack_ms = _INFO.unpack(info)
+    left_s: float = timeout_s - min(since_data_ms, since_ack_ms) / 1000
+    # Silence alone proves nothing, because an older kernel probes a closed receive window only
+    # every two minutes. One unanswered packet may still be on its way.
+    if left_s <= 0 and max(retransmissions, probes) >= 2:
+        return 0.0
+    return max(left_s, _RECHECK_S)

@@ -469,7 +469,7 @@ class JobMaster:
 
     def _slots_timed_out(self, event: SlotsTimedOut) -> None:
         """Apply the restart strategy to a streaming job that has run, and fail any other job."""
-        if self.status is not JobStatus.RUNNING:
+        if not self.waits_for_slots:
             return  # a restart begins a new timeout
         record = record_of(event.reason, event.at_ms, None)
         if self.graph.batch or not self.has_run or self._rescaling.former is not None:

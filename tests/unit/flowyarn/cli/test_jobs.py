@@ -97,7 +97,7 @@ def test_flow_list_shows_the_latest_checkpoint_and_restart_count_of_each_job(clu
     assert (entry["restarts"], entry["checkpoint"]) == (3, {"id": 17, "timestamp": 10_000})
 
 
-def test_flow_list_and_flow_info_show_what_a_job_waits_for_and_since_when(cluster, capsys):
+def test_flow_list_and_flow_info_show_missing_slots_and_the_start_of_the_wait(cluster, capsys):
     waiting = job(A, "counts", "RUNNING", 1000) | {"duration": 730_000, "vertices": []}
     waiting |= {"waiting": "asked for 2 slots, 0 free", "waiting-since": 10_000}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": [waiting]}

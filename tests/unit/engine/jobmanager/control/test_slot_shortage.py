@@ -217,7 +217,7 @@ def requested(cluster: Cluster) -> list[str]:
     return [c.worker_id for c in cluster.plane.commands if isinstance(c, working.RequestWorker)]
 
 
-def test_preempted_job_keeps_its_container_request_and_shows_what_it_waits_for() -> None:
+def test_preempted_job_keeps_its_container_request_and_reports_the_wait() -> None:
     cluster = Cluster(workers=WorkerSettings(slots=1))
     master = cluster.run(2)
     for worker_id in requested(cluster):

@@ -159,12 +159,16 @@ class ZooKeeperLeadership:
 
         try:
             node = await _call_with_timeout(ANSWER_S, lambda: self._client.exists(self._node))
+            return self._is_ours(node)
         except (KazooException, TimeoutError):
             return False
-        return self._is_ours(node)
 
     def _is_ours(self, node: Any) -> bool:
-        return node is not None and bool(node.ephemeralOwner == self._client.client_id[0])
+        from kazoo.exceptions import ConnectionLoss
+
+        if (session_id := self._client.client_id) is None:
+            raise ConnectionLoss
+        return node is not None and bool(node.ephemeralOwner == session_id[0])
 
     def _try(self) -> bool:
         """Try to create the ephemeral leader node and return whether this session owns it.
@@ -177,6 +181,8 @@ class ZooKeeperLeadership:
             self._client.create(self._node, b"", ephemeral=True, makepath=True)
         except NodeExistsError:
             node = self._client.exists(self._node, watch=self._watch)
+            if node is None:  # the leader's session has just ended
+                return self._try()
             # This session may own the node if the response to an earlier create request was lost.
             return self._is_ours(node)
         return True

@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -28,6 +28,11 @@ if TYPE_CHECKING:
 
 #: The timeout in seconds for connecting to ZooKeeper.
 CONNECT_S: Final = 10.0
+#: The timeout in seconds for a TCP connection to one server. kazoo would wait for the whole session
+#: timeout, so that the session would expire before it tried the next server.
+SERVER_CONNECT_S: Final = 2.0
+#: The longest pause between attempts to reconnect, in seconds. kazoo's own grows to an hour.
+RECONNECT_PAUSE_MAX_S: Final = 1.0
 
 _quiet = logging.getLogger("flowyarn.zookeeper")
 _quiet.setLevel(logging.CRITICAL + 1)  # disable kazoo's logging, since errors are raised
@@ -78,25 +83,31 @@ def session(configuration: Configuration, logger: logging.Logger = _quiet) -> It
         )
     try:
         from kazoo.client import KazooClient
-        from kazoo.handlers.threading import KazooTimeoutError
+        from kazoo.exceptions import WriterNotClosedException
+        from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandler
     except ImportError as error:
         raise ConfigurationError(
             "high-availability.type: zookeeper requires the kazoo package",
             hint=install_hint("zookeeper"),
         ) from error
     timeout_s = configuration.get(options.HA_ZOOKEEPER_TIMEOUT).to_seconds()
-    client = KazooClient(quorum, timeout_s, logger=logger)
+    handler = SequentialThreadingHandler()
+    connect = handler.create_connection
+    handler.create_connection = lambda **tcp: connect(**{**tcp, "timeout": SERVER_CONNECT_S})
+    retry = {"max_tries": -1, "max_delay": RECONNECT_PAUSE_MAX_S}
+    client = KazooClient(quorum, timeout_s, handler=handler, connection_retry=retry, logger=logger)
     try:
         client.start(CONNECT_S)
         yield client
-    except KazooTimeoutError as error:
+    except (KazooTimeoutError, WriterNotClosedException) as error:
         raise ClusterUnreachableError(
             f"ZooKeeper at {quorum} does not respond",
             detail="ZooKeeper is required to locate the cluster's JobManager",
         ) from error
     finally:
-        client.stop()
-        client.close()
+        with suppress(WriterNotClosedException):  # the client's thread ends after its timeout
+            client.stop()
+            client.close()
 
 
 def find_leader(configuration: Configuration) -> LeaderAddress:
@@ -111,7 +122,8 @@ def find_leader(configuration: Configuration) -> LeaderAddress:
         from kazoo.exceptions import KazooException, NoNodeError
 
         try:
-            data = client.get(node)[0]
+            # Without a timeout, the request would wait until a lost connection is back.
+            data = client.get_async(node).get(timeout=CONNECT_S)[0]
         except NoNodeError:
             data = b""
         except KazooException as error:

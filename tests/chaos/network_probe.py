@@ -3,7 +3,7 @@
 Usage: network_probe.py SYSTEM ADDRESS FILE
 
 Every two seconds, it performs a write like the job's. After each success, it appends the monotonic
-time to the file.
+time to the file. It pauses while FILE with the suffix `.paused` exists.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import sys
 import time
 import traceback
 from collections.abc import Iterator
+from pathlib import Path
 from urllib.parse import urlsplit
 
 NAME = f"probe-{socket.gethostname()}"
@@ -76,6 +77,8 @@ def main(system: str, address: str, path: str) -> None:
                 for _ in writes(address):
                     successes.write(f"{time.monotonic()}\n")
                     time.sleep(2)
+                    while Path(path).with_suffix(".paused").exists():
+                        time.sleep(0.1)
             except Exception:  # start again with a new client
                 traceback.print_exc(limit=0)
                 time.sleep(0.5)

@@ -36,6 +36,7 @@ class Probe:
         self._address = address
         self._successes = host.directory / f"probe-{system}.times"
         self._successes.touch()
+        self._successes.with_suffix(".paused").touch()
         self.start()
 
     def start(self) -> None:
@@ -46,6 +47,17 @@ class Probe:
 
     def await_first_success(self) -> None:
         await_condition(self._successes.read_text, pause_s=0.1)
+
+    def is_affected_by(self, fault: Injected) -> bool:
+        return any(fault.link.joins(self.host, server) for server in self.servers)
+
+    def follow(self, fault: Injected) -> None:
+        """Pause the client unless the fault affects it, because its writes keep servers busy."""
+        marker = self._successes.with_suffix(".paused")
+        if self.is_affected_by(fault):
+            marker.unlink(missing_ok=True)
+        else:
+            marker.touch()
 
     def stalled_until(self, start: float, end: float) -> float | None:
         """Return the end of the client's last stall in the period, or `None` if it had none."""
@@ -104,7 +116,7 @@ class StallJudge:
         if not stall.is_too_long:
             return stall
         for probe in self.probes:
-            if any(fault.link.joins(probe.host, server) for server in probe.servers):
+            if probe.is_affected_by(fault):
                 recovered = probe.stalled_until(start, end)
                 if recovered is not None and recovered - start > stall.external_s:
                     evidence = (

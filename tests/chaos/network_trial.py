@@ -105,6 +105,8 @@ class NetworkTrial(ABC):
         problems = []
         for number in range(1, self._count + 1):
             fault = self.inject()
+            for probe in self.probes:
+                probe.follow(fault)
             name = f"fault {number}: {fault.kind} toward {fault.link.target} ({fault.details})"
             self.say(name if fault.is_permanent else f"{name} for {fault.duration_s:.1f} s")
             time.sleep(fault.duration_s)

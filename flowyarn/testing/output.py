@@ -141,6 +141,9 @@ class CollectingOutput:
         """Return whether the output can accept records."""
         return self._room is None or self._room()
 
+    def check_connections(self) -> None:
+        """Do nothing, because this output has no connections."""
+
     def flush(self, until_ms: float = 0.0) -> None:
         """Do nothing, because this output does not buffer.
 

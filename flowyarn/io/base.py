@@ -919,6 +919,22 @@ class Sink(RenamedAttributes, ABC):
                 this process has not detected that yet.
         """
 
+    def clean_up_zombies(self, sink_id: str, is_earlier: Callable[[str], bool]) -> None:
+        """Abort output of replaced writers that `clean_up` has missed.
+
+        A writer on a host that was cut off from the JobManager can still write after `clean_up`.
+        Override this method if such output blocks readers or other writers, as an open transaction
+        does. It is called for two-phase sinks after a restart, at intervals that grow from two
+        seconds to a minute. The calls run on their own thread, while writers and the committer are
+        running. An exception is logged and does not fail the job.
+
+        Args:
+            sink_id: The `SinkWriterContext.sink_id` of this sink.
+            is_earlier: Returns whether an `attempt_id`, or a string that starts with its first 16
+                digits, belongs to writers of this job that a restart has replaced. Their
+                checkpointed committables are already committed. Do not modify any other output.
+        """
+
 
 class StreamTransformer(ABC):
     """A transformation of a sink's input stream (see `SupportsPreprocessing`)."""

@@ -32,7 +32,7 @@ from flowyarn.system.pause_detector import before_writing
 from flowyarn_engine.coordination.contract import OperatorCoordinator
 from flowyarn_engine.coordination.resnapshot import PendingCopy, snapshot_enumerators
 from flowyarn_engine.operators.sinks.operator import LAST, OF_STATE, sink_id
-from flowyarn_engine.rpc.attempts import is_later
+from flowyarn_engine.rpc.attempts import is_earlier, is_first, is_later
 from flowyarn_engine.state import pickling
 
 logger = logging.getLogger(__name__)
@@ -41,6 +41,10 @@ logger = logging.getLogger(__name__)
 #: is the initial delay, which doubles with each retry up to RETRY_PAUSE_S_MAX.
 RETRY_PAUSE_S: Final = 0.1
 RETRY_PAUSE_S_MAX: Final = 10.0
+#: The pause between calls of `Sink.clean_up_zombies` in seconds. It grows by a tenth with each
+#: call, because zombies are most likely soon after a restart, but a partition can end at any time.
+ZOMBIE_PAUSE_S: Final = 2.0
+ZOMBIE_PAUSE_S_MAX: Final = 60.0
 
 
 class SinkCoordinator(OperatorCoordinator):
@@ -132,6 +136,12 @@ class SinkCoordinator(OperatorCoordinator):
             self._commit(self._checkpoint_committables)
         self._replace_if_complete()
         self._clean_up()
+        run = self.context.run
+        overrides = type(self._sink).clean_up_zombies is not Sink.clean_up_zombies
+        # An unfinished re-snapshot retains committables of earlier runs.
+        if overrides and not is_first(run) and self._copy is None:
+            name = sink_id(self.context.job_id, self.context.operator_id)
+            self._thread.do(partial(self._thread.watch_for_zombies, name, run))
 
     def commit(self, committables: Sequence[bytes], savepoint: bool = False) -> None:
         previous, self._checkpoint_committables = self._checkpoint_committables, committables
@@ -393,6 +403,25 @@ class _CommitterThread:
         items = _unpickled([entry.removeprefix(OF_STATE) for entry in referenced])
         items = [item for item in items if not isinstance(item, Resnapshot)]
         self._sink.clean_up(name, items, partial(is_later, run=run))
+
+    def watch_for_zombies(self, name: str, run: str) -> None:
+        """Call `Sink.clean_up_zombies` until `stop`, on another thread so that commits continue."""
+
+        def watch() -> None:
+            pause_s = ZOMBIE_PAUSE_S
+            while not self._stopped.wait(pause_s):
+                pause_s = min(pause_s * 1.1, ZOMBIE_PAUSE_S_MAX)
+                try:
+                    before_writing()
+                    self._sink.clean_up_zombies(name, partial(is_earlier, run=run))
+                except Exception as error:  # user code
+                    logger.warning(
+                        "Cannot clean up after replaced writers; retrying operator=%s reason=%s",
+                        self._name,
+                        error,
+                    )
+
+        threading.Thread(target=watch, name=f"zombies-{self._name}", daemon=True).start()
 
     def close_committer(self) -> None:
         """Close the committer if it is open."""

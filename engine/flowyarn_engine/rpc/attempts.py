@@ -40,3 +40,13 @@ def is_later(attempt_id: str, run: str) -> bool:
         run: A prefix returned by `run_prefix`.
     """
     return attempt_id[:_JOB_DIGITS] == run[:_JOB_DIGITS] and attempt_id[:RUN_DIGITS] > run
+
+
+def is_earlier(attempt_id: str, run: str) -> bool:
+    """Return whether an attempt belongs to an earlier run of the same job. See `is_later`."""
+    return attempt_id[:_JOB_DIGITS] == run[:_JOB_DIGITS] and attempt_id[:RUN_DIGITS] < run
+
+
+def is_first(run: str) -> bool:
+    """Return whether a job has neither restarted nor changed its leader before this run."""
+    return run in (run_prefix(run, "", 0), run_prefix(run, "1-", 0))

@@ -11,7 +11,7 @@ import importlib.util
 import logging
 import threading
 import warnings
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, Final, TypeVar
 
@@ -177,14 +177,10 @@ class KafkaCoordinators:
             description.transaction_timeout_ms,
         )
 
-    def names(self) -> Iterable[tuple[str, str]]:
-        """Return all transactional IDs with their states."""
-        listings_by_broker = self._call(lambda admin: admin.list_transactions())
-        return [
-            (listing.transactional_id, listing.state.value)
-            for listings in listings_by_broker.values()
-            for listing in listings
-        ]
+    def names(self, states: Sequence[str]) -> Iterable[str]:
+        """Return all transactional IDs that are in one of `states`."""
+        by_broker = self._call(lambda admin: admin.list_transactions(state_filters=list(states)))
+        return [listing.transactional_id for listings in by_broker.values() for listing in listings]
 
     def close(self) -> None:
         """Close the connections. The next call reconnects."""

@@ -48,6 +48,9 @@ class ReducingUpsertSink(Sink):
     ) -> None:
         self._inner.clean_up(sink_id, checkpointed, is_later)
 
+    def clean_up_zombies(self, sink_id: str, is_earlier: Callable[[str], bool]) -> None:
+        self._inner.clean_up_zombies(sink_id, is_earlier)
+
 
 class _Writer(SinkWriter):
     def __init__(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from typing import Any, Final
 
 from flowyarn.common.configuration import Configuration
@@ -166,8 +167,8 @@ class KafkaSink(Sink, SupportsPreprocessing):
         """Abort transactions that belong to no checkpoint, because they would block consumers.
 
         Checkpointed transactions have already been committed, so the open transactions are
-        orphaned. If they cannot be aborted, a warning is logged and they remain open until they
-        time out.
+        orphaned. If they cannot be aborted, a warning is logged. They then remain open until
+        `clean_up_zombies` aborts them or they time out.
 
         Args:
             sink_id: The ID of this sink, as in `SinkWriterContext`.
@@ -190,6 +191,25 @@ class KafkaSink(Sink, SupportsPreprocessing):
             logger.info("transactions cleared prefix=%s count=%d", self._prefix, count)
         finally:
             client.close()
+
+    def clean_up_zombies(self, sink_id: str, is_earlier: Callable[[str], bool]) -> None:
+        """Abort transactions that replaced writers have open, because they block consumers.
+
+        Such a transaction exists if Kafka was unreachable during `clean_up`, or if a writer began
+        the transaction after `clean_up`.
+
+        Args:
+            sink_id: The ID of this sink, as in `SinkWriterContext`.
+            is_earlier: A callable that returns true for the ID of an attempt that a restart has
+                replaced.
+        """
+        with closing(self._client()) as client:
+            if count := client.abort_ongoing(self._prefix, operator_of(sink_id), is_earlier):
+                logger.info(
+                    "Aborted transactions of replaced writers prefix=%s count=%d",
+                    self._prefix,
+                    count,
+                )
 
 
 class KafkaCommitter(Committer):

@@ -20,7 +20,7 @@ from __future__ import annotations
 import logging
 import re
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
@@ -124,8 +124,8 @@ class Coordinators(Protocol):
         """Return the state of a transactional ID, or None if the ID is unknown."""
         ...
 
-    def names(self) -> Iterable[tuple[str, str]]:
-        """Return all transactional IDs with their states."""
+    def names(self, states: Sequence[str]) -> Iterable[str]:
+        """Return all transactional IDs that are in one of `states`."""
         ...
 
     def close(self) -> None:
@@ -198,13 +198,22 @@ class TransactionClient:
             Unavailable: If Kafka is temporarily unavailable.
             OutputError: If an ACL is missing.
         """
+        return self._clear_all(prefix, operator, _OPEN, lambda attempt: not is_later(attempt))
+
+    def abort_ongoing(self, prefix: str, operator: str, is_earlier: Callable[[str], bool]) -> int:
+        """Like `clear`, but only for IDs with uncommitted records, so it is cheap to repeat."""
+        return self._clear_all(prefix, operator, (ONGOING,), is_earlier)
+
+    def _clear_all(
+        self, prefix: str, operator: str, states: Sequence[str], is_stale: Callable[[str], bool]
+    ) -> int:
         # The whole name has to match: "orders" must not clear the ids of "orders-eu".
         id_pattern = re.compile(re.escape(f"{prefix}-{operator}-") + r"([0-9a-f]+)-\d+-\d+")
-        listed = self._with_retry(lambda: list(self._coordinators.names()))
+        listed = self._with_retry(lambda: list(self._coordinators.names(states)))
         count = 0
-        for name, state in listed:
+        for name in listed:
             match = id_pattern.fullmatch(name)
-            if state in _OPEN and match and not is_later(match[1]):
+            if match and is_stale(match[1]):
                 id_state = self.describe(name)
                 if id_state is not None and id_state.timeout_ms >= _CLEARED_MS + GENERATIONS:
                     self._clear(name, _CLEARED_MS + id_state.generation)

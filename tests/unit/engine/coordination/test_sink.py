@@ -25,6 +25,7 @@ class World(Committer):
         self.gate.set()
         self.commit_started = threading.Event()
         self.calls = []
+        self.zombie_calls = queue.SimpleQueue()
 
     def commit(self, committables):
         self.calls.append(list(committables))
@@ -137,6 +138,34 @@ def test_pending_committables_are_snapshotted_and_committed_in_order_after_a_res
     recovered.coordinator.recover([*encoded("d"), OF_STATE + encode("state")], committed=True)
     assert recovered.settle() == [("job-01234567", referenced)]
     assert recovered.coordinator.snapshot(5) is None
+
+
+class WithZombies(Into):
+    """Records which runs each call may clean up, and fails every call."""
+
+    RUNS = (("1-a", 0), ("1-a", 1), ("2-b", 0), ("2-b", 1), ("3-c", 0))
+
+    def clean_up_zombies(self, sink_id, is_earlier):
+        assert not is_earlier(run_prefix("other", "1-a", 0))
+        runs = [run for run in self.RUNS if is_earlier(run_prefix("job", *run))]
+        self.world.zombie_calls.put((list(self.world.done), runs))
+        raise OSError("the server is unreachable")
+
+
+@pytest.mark.parametrize("index", [1, 2, 3])
+def test_zombies_of_earlier_runs_are_cleaned_up_repeatedly_after_the_restored_commits(
+    monkeypatch, index
+):
+    monkeypatch.setattr(sink_module, "ZOMBIE_PAUSE_S", 0.001)
+    job = Job(sink=WithZombies)
+    job.context.run = run_prefix("job", *WithZombies.RUNS[index])
+    job.coordinator.recover(encoded("a"), committed=False)
+    for _ in range(2):
+        done, runs = job.world.zombie_calls.get(timeout=DEADLINE_S)
+        assert done[0] == "a"
+        assert runs == list(WithZombies.RUNS[:index])
+    job.coordinator.close()
+    assert job.context.failures == []
 
 
 def test_committables_that_need_a_retry_are_committed_before_newer_ones(caplog):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 import pytest
@@ -52,8 +52,8 @@ class Brokers:
     def describe(self, transactional_id: str) -> TransactionState | None:
         return self.states.get(transactional_id)
 
-    def names(self) -> Iterable[tuple[str, str]]:
-        return [(name, state.state) for name, state in self.states.items()]
+    def names(self, states: Sequence[str]) -> Iterable[str]:
+        return [name for name, state in self.states.items() if state.state in states]
 
     def close(self) -> None:
         self.closed += 1

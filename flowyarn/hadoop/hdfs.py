@@ -24,7 +24,8 @@ from flowyarn.errors import (
 )
 from flowyarn.hadoop.security.gssapi import GssError
 from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, to_authentication_error
-from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE
+from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE, name_nodes
+from flowyarn.system.dead_connections import detect_dead_connections
 from flowyarn.system.standard_streams import print_to_stderr
 
 if TYPE_CHECKING:
@@ -117,8 +118,11 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     the fork.
     """
     tries = retry_timeout_s() * 1000 // _PAUSE_MS
+    site, has_includes = _read_site()
+    detect_dead_connections([f"{host}:{port}", *name_nodes(site)])
     settings = {
-        **_included_settings(),
+        # hdfs-native reads the files itself, but does not resolve `xi:include`.
+        **(site if has_includes else {}),
         "dfs.client.failover.max.attempts": str(max(1, tries)),
         "dfs.client.failover.sleep.max.millis": str(_PAUSE_MS),
     }
@@ -126,21 +130,15 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     return instance
 
 
-def _included_settings() -> dict[str, str]:
-    """Return the Hadoop settings to pass to hdfs-native explicitly.
-
-    hdfs-native reads `core-site.xml` and `hdfs-site.xml` itself, but does not resolve `xi:include`.
-    If either file uses `xi:include`, return all settings of both files. Otherwise, return an empty
-    dict.
-    """
+def _read_site() -> tuple[dict[str, str], bool]:
+    """Return the settings in `core-site.xml` and `hdfs-site.xml`, and whether they use includes."""
     from flowyarn.hadoop import site_files
 
     directory = os.environ.get("HADOOP_CONF_DIR") or f"{os.environ.get('HADOOP_HOME')}/etc/hadoop"
     paths = [Path(directory, name) for name in ("core-site.xml", "hdfs-site.xml")]
-    if not any(map(site_files.has_includes, paths)):
-        return {}
     sites = [site_files.read(path) for path in paths if path.is_file()]
-    return {key: value for site in sites for key, value in site.items()}
+    settings = {key: value for site in sites for key, value in site.items()}
+    return settings, any(map(site_files.has_includes, paths))
 
 
 def retry_timeout_s() -> int:

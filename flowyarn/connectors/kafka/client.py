@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
+from flowyarn.system.dead_connections import detect_dead_connections
 from flowyarn.system.extras import install_hint
 
 if TYPE_CHECKING:
@@ -52,6 +53,8 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
     from confluent_kafka import KafkaException
 
     settings: dict[str, Any] = {**CONNECTING, **properties}
+    servers = str(settings.get("bootstrap.servers", "")).split(",")
+    detect_dead_connections(server if ":" in server else f"{server}:9092" for server in servers)
     if "debug" in properties:
         settings["logger"] = logger
     else:

@@ -175,13 +175,14 @@ class JobFailedError(JobError):
         detail: str,
         hint: str,
         traceback: str,
+        host: str = "",
     ) -> JobFailedError:
         """Create the error from a cluster's failure report.
 
         An empty string for an argument means that its value is unknown.
         """
         cause = ": ".join(part for part in (error_class, message) if part)
-        location = f" in {task}" if task else ""
+        location = (f" in {task}" if task else "") + (f" on {host}" if host else "")
         return cls(
             f"job {job_id} failed{location}: {cause}",
             detail=f"{detail}\n{traceback}".strip() or None,

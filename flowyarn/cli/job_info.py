@@ -57,8 +57,11 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
     failures = client.get(f"{path}/exceptions")["exceptionHistory"]["entries"]
     counts = Counter(failure["stacktrace"] for failure in failures)
     for stack_trace, count in [*counts.items()][:_ERRORS_MAX]:
-        last = next(failure for failure in failures if failure["stacktrace"] == stack_trace)
+        group = [failure for failure in failures if failure["stacktrace"] == stack_trace]
+        last = group[0]
         task = f" in {last['taskName']}" if last.get("taskName") else ""
+        if hosts := [*dict.fromkeys(filter(None, (failure.get("location") for failure in group)))]:
+            task += f" on {', '.join(hosts)}"
         repeats = f", {count} times" if count > 1 else ""
         click.echo(f"\n{format_timestamp(last['timestamp'])}{printable(task)}{repeats}")
         click.echo(printable(stack_trace.rstrip(), lines=True))

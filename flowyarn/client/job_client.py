@@ -254,7 +254,7 @@ def failed_job(job_id: str, cause: Mapping[str, Any]) -> JobFailedError:
         job_id: The ID of the job.
         cause: The "failure-cause" object of the REST response. It has Flink's `class` and
             `stack-trace` fields. flowyarn adds `message`, `traceback` (user code only), `task`,
-            `detail` and `hint`.
+            `host`, `detail` and `hint`.
     """
     error_class, message = cause.get("class") or "", cause.get("message")
     if message is None or not (error_class or message):
@@ -263,6 +263,7 @@ def failed_job(job_id: str, cause: Mapping[str, Any]) -> JobFailedError:
     return JobFailedError.from_failure(
         job_id,
         task=cause.get("task") or "",
+        host=cause.get("host") or "",
         error_class=error_class,
         message=str(message),
         detail=cause.get("detail") or "",

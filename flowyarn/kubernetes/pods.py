@@ -20,6 +20,12 @@ _STUCK = frozenset(
         "CrashLoopBackOff",
     }
 )
+#: Descriptions of the reasons in the condition `DisruptionTarget`. Other reasons are evictions.
+_DISRUPTIONS = {
+    "PreemptionByScheduler": "preempted by Kubernetes",
+    "PreemptionByKubeScheduler": "preempted by Kubernetes",
+    "DeletionByPodGC": "its Kubernetes node was lost",
+}
 _KILLED = 137  # the exit code of a killed process: 128 + SIGKILL
 
 
@@ -38,8 +44,17 @@ def end_reason(pod: Mapping[str, Any]) -> str:
                 return _joined(waiting["reason"], waiting.get("message"))
         if ended:
             deleted = "deletionTimestamp" in pod["metadata"]
-            return "the pod was deleted" if deleted else _describe_termination(ended, pod)
+            return deletion_reason(pod) if deleted else _describe_termination(ended, pod)
     return "the pod has terminated" if status.get("phase") in ("Succeeded", "Failed") else ""
+
+
+def deletion_reason(pod: Mapping[str, Any]) -> str:
+    """Return why a pod was deleted, as far as Kubernetes has recorded it in the pod."""
+    for condition in (pod.get("status") or {}).get("conditions") or ():
+        if condition["type"] == "DisruptionTarget" and condition["status"] == "True":
+            summary = _DISRUPTIONS.get(condition.get("reason"), "evicted by Kubernetes")
+            return _joined(summary, condition.get("message"))
+    return "the pod was deleted"
 
 
 def waiting_reason(pod: Mapping[str, Any]) -> str:

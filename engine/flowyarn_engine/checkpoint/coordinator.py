@@ -53,6 +53,7 @@ from flowyarn_engine.checkpoint.messages import (
     Trigger,
 )
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
+from flowyarn_engine.rpc.control_pb2 import Failure
 
 #: The name of the checkpoint coordinator's timer. The timer's key is `(CHECKPOINT_TIMER, job_id)`.
 CHECKPOINT_TIMER: Final = "checkpoint"
@@ -227,9 +228,15 @@ class CheckpointCoordinator:
             case Published() if pending.publishing:
                 self._published(pending, event)
             case NotPublished() if pending.publishing:
-                self._failed(pending, event.reason, event.at_ms)
+                self._failed(pending, event.reason, event.at_ms, cause=event.cause)
             case Declined() if not pending.publishing:
-                self._failed(pending, event.reason, event.at_ms, declined_by=event.attempt_id)
+                self._failed(
+                    pending,
+                    event.reason,
+                    event.at_ms,
+                    declined_by=event.attempt_id,
+                    cause=event.cause,
+                )
             case DirectoryCreated():
                 pending.directory_created = True
                 self._start_snapshots(pending)
@@ -307,6 +314,7 @@ class CheckpointCoordinator:
         at_ms: int,
         late: tuple[str, ...] = (),
         declined_by: str = "",
+        cause: Failure | None = None,
     ) -> None:
         """Abort a failed checkpoint. Savepoints do not count toward the tolerable failures."""
         drains = pending.savepoint is not None and pending.savepoint.drain
@@ -318,7 +326,9 @@ class CheckpointCoordinator:
         self._abort(pending, reason)
         if drains:
             # The sources were drained for the savepoint, and only a restart can resume them.
-            self._commands.append(FailJob(f"stop-with-savepoint failed: {reason}", late))
+            self._commands.append(
+                FailJob(f"stop-with-savepoint failed: {reason}", late, cause=cause)
+            )
             self._end("the job is restarting")
             return
         if pending.savepoint is None:
@@ -326,7 +336,7 @@ class CheckpointCoordinator:
             if self._failures > self._settings.tolerable_failures:
                 self._failures = 0
                 text = f"checkpoint {pending.checkpoint_id} failed: {reason}"
-                self._commands.append(FailJob(text, late, declined_by))
+                self._commands.append(FailJob(text, late, declined_by, cause))
                 self._end(text)
                 return
         self._pause(pending, at_ms)

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskSnapshot
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
-from flowyarn_engine.rpc.control_pb2 import CheckpointStatistics
+from flowyarn_engine.rpc.control_pb2 import CheckpointStatistics, Failure
 
 
 class Savepoint(Struct, frozen=True):
@@ -133,12 +133,14 @@ class Declined(Struct, frozen=True):
     """A task, an operator coordinator or the checkpoint store has declined a checkpoint.
 
     `reason` names the component that declined and the cause. `attempt_id` is set for a task.
+    `cause` adds the host and a hint.
     """
 
     checkpoint_id: int
     reason: str
     at_ms: int
     attempt_id: str = ""
+    cause: Failure | None = None
 
 
 class Published(Struct, frozen=True):
@@ -154,6 +156,7 @@ class NotPublished(Struct, frozen=True):
     checkpoint_id: int
     reason: str
     at_ms: int
+    cause: Failure | None = None
 
 
 Event = (
@@ -278,11 +281,13 @@ class FailJob(Struct, frozen=True):
     Attributes:
         late: The attempts that had not acknowledged the last checkpoint when it timed out.
         declined_by: The attempt that declined the last checkpoint, if any.
+        cause: The error for which the last checkpoint was declined, if any.
     """
 
     reason: str
     late: tuple[str, ...] = ()
     declined_by: str = ""
+    cause: Failure | None = None
 
 
 Command = (

@@ -20,6 +20,8 @@ from typing import Final
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn_engine.coordination.host import DRAIN, OnEnd, OnMessage
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc.commands import failure
+from flowyarn_engine.rpc.exit_hints import exit_hint
 from flowyarn_engine.rpc.link import BlobSource
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.process.slot_launcher import (
@@ -195,9 +197,8 @@ class _Process:
 
     def _on_end(self, exit_description: str) -> None:
         message = f"the job's coordinator process exited: {exit_description}"
-        self._all_ended(
-            self._failure or pb.Failure(error_class="CoordinatorError", message=message)
-        )
+        hint = exit_hint(exit_description, "jobmanager.memory.process.size")
+        self._all_ended(self._failure or failure("CoordinatorError", message, hint=hint))
 
     def _all_ended(self, reason: pb.Failure) -> None:
         self.is_ending = True

@@ -273,7 +273,8 @@ def outcome_of_result(result: JobResult) -> Outcome:
         return Outcome("KILLED", f"job {result.job_id} was {result.status.lower()}")
     cause = result.result.get("failure-cause") or {}
     text = str(cause.get("stack-trace") or cause.get("message") or "")
-    text = f"job {result.name} ({result.job_id}) failed: {text}"
+    place = f" on {cause['host']}" if cause.get("host") else ""
+    text = f"job {result.name} ({result.job_id}) failed{place}: {text}"
     return Outcome("FAILED", text[:DIAGNOSTICS_CHARS_MAX])
 
 

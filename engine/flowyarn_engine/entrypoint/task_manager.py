@@ -200,6 +200,8 @@ class _Connector:
             raise self._unreachable(
                 address, f"from {route.local}: {error.detail or error.message}"
             ) from error
+        is_local = address.startswith("unix:")
+        hosts = hosts._replace(control=address if is_local else host_and_port(route.remote, port))
         if hosts != self.hosts:
             _log_hosts(hosts, route)
         self.hosts = hosts

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import socket
 from collections.abc import Iterable
 from random import Random
 
@@ -52,6 +54,7 @@ def settings(configuration: Configuration, workers: WorkerSettings | None = None
         client_timeout_ms=get(options.CLIENT_HEARTBEAT_TIMEOUT).to_millis(),
         workers=workers,
         restarts_regions=get(options.FAILOVER_STRATEGY) == "region",
+        host=os.environ.get("NM_HOST") or os.environ.get("FLOW_NODE_NAME") or socket.gethostname(),
     )
 
 

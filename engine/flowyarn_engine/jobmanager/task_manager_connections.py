@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from typing import Final
+from urllib.parse import unquote
 
 from flowyarn.errors import ClusterError
 from flowyarn_engine.jobmanager.control import control_plane as cp
@@ -91,6 +92,8 @@ class TaskManagerConnections:
         if message.for_job.message.HasField("failed_call"):
             self._call_failed(message.for_job.job_id, message.for_job.message.failed_call)
             return
+        if message.HasField("register") and link.peer.startswith(("ipv4:", "ipv6:")):
+            message.register.source_address = unquote(link.peer.partition(":")[2])
         if message.HasField("goodbye"):
             message.goodbye.reason = await self._explained(connection, message.goodbye.reason)
         try:

@@ -212,6 +212,7 @@ def execution_result(job: JobView) -> Json:
             "message": cause.message,
             "traceback": cause.traceback,
             "task": job.root_failure.task,
+            "host": job.root_failure.host,
             "detail": cause.detail,
             "hint": cause.hint,
         }
@@ -272,14 +273,9 @@ def _history_entry(view: FailureView) -> Json:
         "concurrentExceptions": [],
     }
     if view.task:
-        entry.update(
-            {
-                "taskName": view.task,
-                "location": view.host,
-                "endpoint": view.host,
-                "taskManagerId": view.task_manager_id,
-            }
-        )
+        entry["taskName"] = view.task
+    if view.task or view.host:
+        entry.update(location=view.host, endpoint=view.host, taskManagerId=view.task_manager_id)
     return entry
 
 

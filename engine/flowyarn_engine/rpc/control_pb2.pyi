@@ -383,10 +383,14 @@ class TaskManagerInfo(_message.Message):
     def __init__(self, resource_id: _Optional[str] = ..., host: _Optional[str] = ..., data_port: _Optional[int] = ..., slots: _Optional[int] = ..., version: _Optional[str] = ..., protocol: _Optional[str] = ..., python: _Optional[str] = ..., memory_bytes: _Optional[int] = ..., cpu_cores: _Optional[int] = ..., log_dir: _Optional[str] = ..., pid: _Optional[int] = ..., log_file: _Optional[str] = ...) -> None: ...
 
 class Register(_message.Message):
-    __slots__ = ("info",)
+    __slots__ = ("info", "job_manager_address", "source_address")
     INFO_FIELD_NUMBER: _ClassVar[int]
+    JOB_MANAGER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     info: TaskManagerInfo
-    def __init__(self, info: _Optional[_Union[TaskManagerInfo, _Mapping]] = ...) -> None: ...
+    job_manager_address: str
+    source_address: str
+    def __init__(self, info: _Optional[_Union[TaskManagerInfo, _Mapping]] = ..., job_manager_address: _Optional[str] = ..., source_address: _Optional[str] = ...) -> None: ...
 
 class SlotAllocated(_message.Message):
     __slots__ = ("offer",)
@@ -407,14 +411,16 @@ class SlotLost(_message.Message):
     def __init__(self, allocation_id: _Optional[str] = ..., slot_id: _Optional[str] = ..., reason: _Optional[_Union[Failure, _Mapping]] = ..., expected: bool = ...) -> None: ...
 
 class TaskManagerHeartbeat(_message.Message):
-    __slots__ = ("sequence", "resident_bytes", "tasks")
+    __slots__ = ("sequence", "resident_bytes", "tasks", "full_directories")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     RESIDENT_BYTES_FIELD_NUMBER: _ClassVar[int]
     TASKS_FIELD_NUMBER: _ClassVar[int]
+    FULL_DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     resident_bytes: int
     tasks: _containers.RepeatedCompositeFieldContainer[TaskMetrics]
-    def __init__(self, sequence: _Optional[int] = ..., resident_bytes: _Optional[int] = ..., tasks: _Optional[_Iterable[_Union[TaskMetrics, _Mapping]]] = ...) -> None: ...
+    full_directories: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, sequence: _Optional[int] = ..., resident_bytes: _Optional[int] = ..., tasks: _Optional[_Iterable[_Union[TaskMetrics, _Mapping]]] = ..., full_directories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CheckpointAcknowledged(_message.Message):
     __slots__ = ("checkpoint_id", "attempt_id", "snapshot", "statistics")
@@ -545,12 +551,14 @@ class Hello(_message.Message):
     def __init__(self, protocol: _Optional[str] = ..., python: _Optional[str] = ..., version: _Optional[str] = ..., nonce: _Optional[bytes] = ..., proof: _Optional[bytes] = ...) -> None: ...
 
 class Registered(_message.Message):
-    __slots__ = ("heartbeat_interval_ms", "heartbeat_timeout_ms")
+    __slots__ = ("heartbeat_interval_ms", "heartbeat_timeout_ms", "source_address")
     HEARTBEAT_INTERVAL_MS_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     heartbeat_interval_ms: int
     heartbeat_timeout_ms: int
-    def __init__(self, heartbeat_interval_ms: _Optional[int] = ..., heartbeat_timeout_ms: _Optional[int] = ...) -> None: ...
+    source_address: str
+    def __init__(self, heartbeat_interval_ms: _Optional[int] = ..., heartbeat_timeout_ms: _Optional[int] = ..., source_address: _Optional[str] = ...) -> None: ...
 
 class Refused(_message.Message):
     __slots__ = ("reason",)

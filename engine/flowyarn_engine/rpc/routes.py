@@ -41,11 +41,13 @@ class DataHosts(NamedTuple):
         bind: The host on which the slots listen.
         advertised: The host to which peers connect, or "" for the address that a slot is bound to.
         job_manager: The address at which this TaskManager reaches the JobManager's machine.
+        control: The JobManager's end of the control connection, as "address:port" or a socket.
     """
 
     bind: str = LOOPBACK.local
     advertised: str = ""
     job_manager: str = LOOPBACK.remote
+    control: str = ""
 
 
 def find_route(host: str, port: int) -> Route:

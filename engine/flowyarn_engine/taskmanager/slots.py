@@ -21,6 +21,7 @@ from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.system.addresses import is_wildcard
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
+from flowyarn_engine.rpc.exit_hints import exit_hint
 from flowyarn_engine.rpc.routes import JOB_MANAGER_HOST, DataHosts
 from flowyarn_engine.rpc.slot_addresses import replace_host
 from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
@@ -201,7 +202,8 @@ class TaskSlotTable:
         match event:
             case Connected():
                 self._epoch, self._hosts = event.epoch, event.hosts
-                self._send_to_job_manager(pb.ToJobManager(register=pb.Register(info=self._info)))
+                register = pb.Register(info=self._info, job_manager_address=event.hosts.control)
+                self._send_to_job_manager(pb.ToJobManager(register=register))
             case Received():
                 if event.message.epoch == self._epoch:
                     self._received(event.message, event.at_ms)
@@ -278,7 +280,7 @@ class TaskSlotTable:
             self._start(free[0], allocation_id, job)
             return
         text = f"none of the {self._info.slots} slots of {self._info.resource_id} is free"
-        reason = failure("NoResourceError", text)
+        reason = failure("NoResourceError", text, location=self._info.host)
         lost = pb.SlotLost(allocation_id=allocation_id, reason=reason)
         self._send_to_job_manager(pb.ToJobManager(slot_lost=lost))
 
@@ -321,7 +323,7 @@ class TaskSlotTable:
         if slot.successor is not None:
             self._start(slot.index, slot.allocation_id, slot.successor)
             return
-        reason = slot.failure or failure("SlotLost", exit_reason)
+        reason = slot.failure or failure("SlotLost", exit_reason, hint=exit_hint(exit_reason))
         reason.location = reason.location or self._info.host
         lost = pb.SlotLost(
             allocation_id=slot.allocation_id,

@@ -31,12 +31,9 @@ from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
 from flowyarn_engine.taskmanager.diagnostics import watchdog
 from flowyarn_engine.taskmanager.diagnostics.log_files import handle_log_request
+from flowyarn_engine.taskmanager.failures.full_disk import explain_full_disk, full_directories
 from flowyarn_engine.taskmanager.process.process_memory import SlotsMemory, resident_bytes
-from flowyarn_engine.taskmanager.process.slot_launcher import (
-    OUT_OF_MEMORY,
-    SlotHandle,
-    SlotLauncher,
-)
+from flowyarn_engine.taskmanager.process.slot_launcher import SlotHandle, SlotLauncher
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
 
 logger = logging.getLogger(__name__)
@@ -45,6 +42,9 @@ logger = logging.getLogger(__name__)
 #: Python list can allocate 40 MiB even in this time. The TaskManager should kill a slot that
 #: exceeds its limit before YARN, which checks every three seconds, kills the whole container.
 MEMORY_WATCH_S: Final = 0.1
+
+#: The interval between checks for a full disk, in seconds.
+DISK_WATCH_S: Final = 5.0
 
 #: Opens a new connection to the JobManager.
 Connect = Callable[[], Awaitable[JobManagerLink]]
@@ -94,6 +94,9 @@ class TaskExecutor:
         #: The latest measurement of slot memory usage. None before the first measurement, and
         #: always None if there is no memory limit.
         self._memory: SlotsMemory | None = None
+        self._full_directories: list[str] = []
+        #: This end of the control connection as the JobManager sees it, or "" if it is unknown.
+        self._source_address = ""
         self._directory: Path | None = None
         self._blobs: BlobCache | None = None
         self._background: set[asyncio.Future[None]] = set()
@@ -116,6 +119,8 @@ class TaskExecutor:
         if self._settings.memory_bytes is not None:
             self._spawn(self._watch_memory(self._settings.memory_bytes))
         self._spawn(self._watch_gil())
+        if not self._launcher.in_process:
+            self._spawn(self._watch_disks())
         while self._closed is None:
             self._link = await self._connect_with_retries()
             self._post(slots.Connected(self._link.epoch, self._hosts()))
@@ -124,7 +129,11 @@ class TaskExecutor:
                     return
             if self._closed is None:
                 logger.warning(
-                    "Lost the connection to the JobManager: %s", self._link.closed_reason
+                    "Lost the connection from %s (%s) to the JobManager at %s: %s",
+                    self.info.host,
+                    self._source_address or "local",
+                    self._hosts().control,
+                    self._link.closed_reason,
                 )
                 await self._release_all("the connection to the JobManager was lost")
                 self._spawn(self._link.close())
@@ -189,6 +198,7 @@ class TaskExecutor:
             case "registered":
                 logger.info("Registered with the JobManager as %s", self.info.resource_id)
                 self._heartbeat_timeout_ms = message.registered.heartbeat_timeout_ms
+                self._source_address = message.registered.source_address
                 self.registered.set()
             case "refused":
                 raise ClusterError(
@@ -231,6 +241,7 @@ class TaskExecutor:
         if message.HasField("heartbeat"):
             pids = [handle.pid for handle in self._handles.values()]
             message.heartbeat.resident_bytes = resident_bytes(pids)
+            message.heartbeat.full_directories.extend(self._full_directories)
         if message.HasField("slot_lost"):
             lost = message.slot_lost
             level = logging.INFO if lost.expected else logging.WARNING
@@ -274,6 +285,7 @@ class TaskExecutor:
                 reason.detail = (
                     f"on TaskManager {self.info.resource_id}, in directory {self._directory}"
                 )
+            explain_full_disk(reason, error, str(self._settings.tmp_dir or tempfile.gettempdir()))
             del self._waiting[allocation_id]
             self._on_slot_message(allocation_id, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
             on_exit("the slot process failed to start")
@@ -307,8 +319,6 @@ class TaskExecutor:
     def _ended(self, allocation_id: str, cleanup: ExitStack, exit_reason: str) -> None:
         handle = self._handles.pop(allocation_id, None)
         cleanup.close()
-        if exit_reason == OUT_OF_MEMORY:
-            exit_reason += " (see taskmanager.memory.process.size)"
         text = f"slot process {handle.pid} ended: {exit_reason}" if handle else exit_reason
         self._post(slots.ProcessEnded(allocation_id, text))
 
@@ -323,6 +333,13 @@ class TaskExecutor:
             for name, reason in self._memory.over_their_share():
                 self._on_slot_message(name, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
                 self._handles[name].kill()
+
+    async def _watch_disks(self) -> None:
+        """Detect full disks for the heartbeat, because lost log lines and output fail no task."""
+        directories = [self.info.log_dir, str(self._settings.tmp_dir or tempfile.gettempdir())]
+        while True:
+            await asyncio.sleep(DISK_WATCH_S)
+            self._full_directories = await asyncio.to_thread(full_directories, directories)
 
     async def _watch_gil(self) -> None:
         """Periodically detect and report slots that are blocked in a call that holds the GIL.

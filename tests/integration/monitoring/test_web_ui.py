@@ -512,8 +512,8 @@ def with_a_past(manager: JobManager) -> Any:
             error_class="ValueError", traceback=trace, detail=f"called with {record}"
         )
         master.failures.history.append(FailureRecord(reason, now_ms, "source (1/1)#0"))
-    lost = pb.Failure(error_class="TaskManagerLost", message="it is gone")
-    master.failures.history += [FailureRecord(lost, now_ms)] * 2
+    lost = pb.Failure(error_class="TaskManagerLost", message="it is gone", hint="look there")
+    master.failures.history += [FailureRecord(lost, now_ms, host=host) for host in ("a", "b")]
     for minute in range(30):
         at_ms = now_ms - 60_000 * (30 - minute)
         point = VertexPoint(100.0 * minute, 0.5, 0.0, lag=2000.0 * minute)
@@ -527,6 +527,8 @@ def test_job_page_groups_repeated_exceptions_and_shows_their_count(browser: Brow
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/exceptions")
         browser.find("h2", "ValueError3 times, with different records")
         browser.find("h2", "TaskManagerLost2 times")
+        browser.find("p", "On b, earlier on a")
+        browser.find("pre.trace", "Hint: look there")
         assert len(browser.all("pre.trace")) == 2
 
 

@@ -13,6 +13,7 @@ from flowyarn_engine.jobmanager.jobmaster.host_exclusions import ExclusionEnded,
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.jobmanager.resourcemanager.resource_manager import TaskManagersRequired
+from flowyarn_engine.rpc import control_pb2 as pb
 
 logger = logging.getLogger(__name__)
 
@@ -30,7 +31,9 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
             logger.warning(text, command.job_id)
         case cp.TaskManagerLost():
             level = logging.INFO if command.expected else logging.WARNING
-            logger.log(level, "TaskManager lost reason=%s", command.reason.message)
+            logger.log(level, "TaskManager lost reason=%s", _with_advice(command.reason))
+        case cp.LossExplained():
+            logger.warning("TaskManager loss explained reason=%s", _with_advice(command.reason))
         case TaskManagersRequired() if command.slots:
             logger.info("slots missing count=%d", command.slots)
         case working.RequestWorker():
@@ -58,13 +61,18 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
                 _log_cause(event, command.job_id, master.failures.root)
 
 
+def _with_advice(reason: pb.Failure) -> str:
+    return "\n".join(filter(None, (reason.message, reason.detail, reason.hint)))
+
+
 def _log_cause(event: str, job_id: str, record: jm.FailureRecord) -> None:
     cause = record.failure
     logger.warning(
-        "%s job=%s task=%s cause=%s: %s\n%s%s",
+        "%s job=%s task=%s host=%s cause=%s: %s\n%s%s",
         event,
         job_id,
         record.task or "-",
+        record.host or "-",
         cause.error_class,
         cause.message,
         cause.traceback,

@@ -196,6 +196,12 @@ class TaskManagerLost(Struct, frozen=True):
     expected: bool = False
 
 
+class LossExplained(Struct, frozen=True):
+    """The cause of an earlier `TaskManagerLost` has become known."""
+
+    reason: pb.Failure
+
+
 class ClientLost(Struct, frozen=True):
     """A job is being suspended because its client's heartbeat timed out."""
 
@@ -216,6 +222,7 @@ Command = (
     | StartTimer
     | StopTimer
     | TaskManagerLost
+    | LossExplained
     | working.RequestWorker
     | working.ReleaseWorker
     | dispatching.Accept
@@ -250,6 +257,7 @@ class Settings(Struct, frozen=True):
         failures_max: `web.exception-history-size`.
         client_timeout_ms: `client.heartbeat.timeout`, which jobs cannot override.
         workers: The settings for requesting TaskManagers from a resource provider, if any.
+        host: The name of the JobManager's machine, for messages.
     """
 
     heartbeat_interval_ms: int = 10_000
@@ -263,3 +271,4 @@ class Settings(Struct, frozen=True):
     client_timeout_ms: int = 180_000
     workers: WorkerSettings | None = None
     restarts_regions: bool = True
+    host: str = "localhost"

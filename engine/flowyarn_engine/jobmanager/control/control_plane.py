@@ -16,6 +16,7 @@ from collections.abc import Callable
 from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
 from flowyarn_engine.checkpoint.coordinator import CHECKPOINT_TIMER
+from flowyarn_engine.checkpoint.messages import Declined, NotPublished
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import is_query
 from flowyarn_engine.jobmanager.control import dispatcher as dispatching
@@ -35,6 +36,7 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     Event,
     ExpectSlots,
     FirstDeployed,
+    LossExplained,
     Received,
     RequestSavepoint,
     Send,
@@ -46,6 +48,12 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     TimerFired,
 )
 from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
+from flowyarn_engine.jobmanager.control.lost_task_managers import (
+    CONNECTION_BROKE,
+    Loss,
+    RecentLosses,
+    is_same_process,
+)
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
 from flowyarn_engine.jobmanager.jobmaster.health_monitor import JobHealthMonitor
@@ -62,6 +70,7 @@ from flowyarn_engine.jobmanager.jobmaster.job_master import (
 )
 from flowyarn_engine.jobmanager.jobmaster.restart_strategy import RestartStrategy
 from flowyarn_engine.jobmanager.jobmaster.slot_pool import ReleaseSlots, RenewSlots, RequestSlots
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageRejected
 from flowyarn_engine.jobmanager.resourcemanager import resource_manager as resources
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.jobmanager.resourcemanager.resource_manager import ResourceManager
@@ -88,6 +97,7 @@ __all__ = [
     "ExpectSlots",
     "FirstDeployed",
     "HEARTBEAT_TIMER",
+    "LossExplained",
     "Received",
     "Send",
     "Settings",
@@ -140,6 +150,8 @@ class ControlPlane:
         self._resource_on: dict[int, str] = {}
         #: The time of each job's oldest slot request that is or was pending.
         self._requested_ms: dict[str, int] = {}
+        self._registrations: dict[str, pb.Register] = {}
+        self._losses = RecentLosses()
         self._at_ms = 0
         #: Whether the number of slots may have changed. If so, `Workers.settle` must be called to
         #: request missing TaskManagers or cancel surplus requests. Initially true, so that the
@@ -195,22 +207,27 @@ class ControlPlane:
             case CoordinatorSent() | ChunkFetched():
                 self._to_job(event.event.job_id, jobs.CoordinatorEvent(event.event))
             case CoordinatorNotification():
+                _locate_decline(event.message, self.settings.host)
                 notification = jobs.CoordinatorNotification(event.message, event.at_ms)
                 self._to_job(event.job_id, notification)
             case StorageResult():
+                if isinstance(event.response, StorageRejected):
+                    event.response.reason.location = self.settings.host
+                elif isinstance(event.response, Declined | NotPublished) and event.response.cause:
+                    event.response.cause.location = self.settings.host
                 self._to_job(event.job_id, jobs.StorageResult(event.response, event.at_ms))
             case CoordinatorsEnded():
+                if event.reason is not None:
+                    event.reason.location = self.settings.host
                 ended = jobs.CoordinatorsEnded(event.reason, event.at_ms)
                 self._to_job(event.job_id, ended)
             case working.WorkerEnded() if event.worker_id in self._connection_of:
                 self._to_workers(event)
                 self._lost(event.worker_id, event.reason)
-            case (
-                working.WorkerAllocated()
-                | working.WorkerEnded()
-                | working.WorkersWait()
-                | working.NodesCounted()
-            ):
+            case working.WorkerEnded():
+                self._to_workers(event)
+                self._correct(self._losses.container_ended(event.worker_id, event.reason))
+            case working.WorkerAllocated() | working.WorkersWait() | working.NodesCounted():
                 self._to_workers(event)
             case working.WorkersLimited():
                 self._fail_oversized_jobs(event)
@@ -257,7 +274,7 @@ class ControlPlane:
         resource_id = self._resource_on.get(event.connection)
         field = message.WhichOneof("message")
         if field == "register" and resource_id is None:
-            self._register(event.connection, message.register.info)
+            self._register(event.connection, message.register)
             return
         if resource_id is None:
             return
@@ -277,6 +294,7 @@ class ControlPlane:
                 reported = jobs.TaskReported(resource_id, update.state, event.at_ms)
                 self._to_job(update.job_id, reported)
             case "for_job":
+                _locate_decline(message.for_job.message, self._registrations[resource_id].info.host)
                 received = jobs.SlotMessageReceived(
                     resource_id, message.for_job.message, event.at_ms
                 )
@@ -287,12 +305,15 @@ class ControlPlane:
                 reason = f"it shut down: {message.goodbye.reason}"
                 self._lost(resource_id, reason, expected=True)
 
-    def _register(self, connection: int, info: pb.TaskManagerInfo) -> None:
+    def _register(self, connection: int, registration: pb.Register) -> None:
+        info = registration.info
+        self._correct(self._losses.registered(info))
         if info.resource_id in self._connection_of:
             if conflict := self._duplicate_id_reason(info):
                 self._reject(connection, conflict)
                 return
-            self._lost(info.resource_id, "it connected again")
+            survived = is_same_process(self._registrations[info.resource_id].info, info)
+            self._lost(info.resource_id, CONNECTION_BROKE if survived else "it was restarted")
         if self.workers is not None and not self.workers.knows(info.resource_id):
             self._reject(
                 connection, "the TaskManager was never asked for or has already been released"
@@ -309,10 +330,12 @@ class ControlPlane:
             return
         self._connection_of[info.resource_id] = connection
         self._resource_on[connection] = info.resource_id
+        self._registrations[info.resource_id] = registration
         self.heartbeats.handle(heartbeat.Joined(info.resource_id, self._at_ms))
         registered = pb.Registered(
             heartbeat_interval_ms=self.settings.heartbeat_interval_ms,
             heartbeat_timeout_ms=self.settings.heartbeat_timeout_ms,
+            source_address=registration.source_address,
         )
         self._out.append(Send(connection, pb.ToTaskManager(registered=registered)))
         self._to_workers(working.WorkerRegistered(info.resource_id, info.host))
@@ -330,7 +353,7 @@ class ControlPlane:
         ID would replace each other's registration indefinitely.
         """
         registered = self.resources.task_managers[info.resource_id].info
-        if (registered.host, registered.pid) == (info.host, info.pid):
+        if is_same_process(registered, info):
             return ""
         heard_ms = self.heartbeats.last_heard_ms(info.resource_id)
         if heard_ms is None or self._at_ms - heard_ms > 2 * self.settings.heartbeat_interval_ms:
@@ -342,23 +365,32 @@ class ControlPlane:
 
     def _lost(self, resource_id: str, cause: str, *, expected: bool = False) -> None:
         """Remove a lost TaskManager and immediately fail its slots."""
+        loss = Loss(self._registrations[resource_id], self.settings.host, cause, self._at_ms)
+        self._losses.add(loss)
+        if loss.is_verdict:
+            self._correct_jobs(loss)
         connection = self._unregister(resource_id)
-        host = self.resources.task_managers[resource_id].info.host
-        reason = failure(
-            "TaskManagerLost",
-            f"TaskManager {resource_id} on {host} was lost: {cause}",
-            hint="check the TaskManager's log, and the system log for out-of-memory kills",
-            location=host,
-        )
+        reason = loss.failure()
         self._out.append(TaskManagerLost(resource_id, reason, expected))
         self._out.append(Disconnect(connection, cause))
         self._to_resources(resources.TaskManagerGone(resource_id, reason))
         self._to_workers(working.WorkerLost(resource_id))
 
+    def _correct(self, loss: Loss | None) -> None:
+        """Log and record the better explanation of an earlier loss, if there is one."""
+        if loss is not None:
+            self._out.append(LossExplained(loss.failure()))
+            self._correct_jobs(loss)
+
+    def _correct_jobs(self, loss: Loss) -> None:
+        resource_id, reason = loss.registration.info.resource_id, loss.failure()
+        for master in self.dispatcher.jobs():
+            master.failures.correct(resource_id, reason, loss.at_ms, ends_slots=loss.is_verdict)
+
     def _unregister(self, resource_id: str) -> int:
         """Unregister a TaskManager and return its connection."""
         connection = self._connection_of.pop(resource_id)
-        del self._resource_on[connection]
+        del self._resource_on[connection], self._registrations[resource_id]
         self.statistics.pop(resource_id, None)
         self.heartbeats.handle(heartbeat.Left(resource_id))
         return connection
@@ -413,11 +445,17 @@ class ControlPlane:
     def _tick(self, at_ms: int) -> None:
         self._out.append(StartTimer(HEARTBEAT_TIMER, self.settings.heartbeat_interval_ms))
         self._inner += self.dispatcher.handle(dispatching.Expire(at_ms))
-        self._health_monitor.examine(self.dispatcher.jobs(), at_ms)
+        full_disks = {
+            resource_id: beat.full_directories
+            for resource_id, beat in self.statistics.items()
+            if beat.full_directories
+        }
+        self._health_monitor.examine(self.dispatcher.jobs(), at_ms, full_disks)
         for command in self.heartbeats.handle(heartbeat.Tick(at_ms)):
             if isinstance(command, heartbeat.HeartbeatTimedOut):
                 seconds = command.silent_ms / 1000
-                self._lost(command.peer, f"silent for {seconds:.0f} s (heartbeat.timeout)")
+                cause = f"it was unreachable, silent for {seconds:.0f} s (heartbeat.timeout)"
+                self._lost(command.peer, cause)
             else:
                 request = pb.HeartbeatRequest(sequence=command.sequence)
                 connection = self._connection_of[command.peer]
@@ -582,3 +620,9 @@ class ControlPlane:
         connection = self._connection_of.get(resource_id)
         if connection is not None:
             self._out.append(Send(connection, message, if_leader))
+
+
+def _locate_decline(message: pb.FromSlot, host: str) -> None:
+    """Add the sender's host to a message that declines a checkpoint."""
+    if message.HasField("checkpoint_declined"):
+        message.checkpoint_declined.reason.location = host

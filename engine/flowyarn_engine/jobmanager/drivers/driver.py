@@ -58,7 +58,8 @@ class WorkerDriver(Protocol):
         """Cancel the request for a worker's container, or stop the container if it exists.
 
         A TaskManager that was asked to shut down is allowed a grace period. The `WorkerListener`
-        receives no further notifications about the worker.
+        is notified again only if the framework turns out to have ended the container on purpose,
+        for example by preemption.
         """
         ...
 

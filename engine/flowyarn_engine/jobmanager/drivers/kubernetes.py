@@ -19,7 +19,13 @@ from typing import Any, Final
 from flowyarn.errors import ClusterError
 from flowyarn.io.retry import Backoff, retry, retry_async
 from flowyarn.kubernetes.api import KubernetesApi
-from flowyarn.kubernetes.pods import avoiding_nodes, end_reason, node_of, waiting_reason
+from flowyarn.kubernetes.pods import (
+    avoiding_nodes,
+    deletion_reason,
+    end_reason,
+    node_of,
+    waiting_reason,
+)
 from flowyarn_engine.jobmanager.drivers.driver import WorkerListener
 
 logger = logging.getLogger(__name__)
@@ -200,7 +206,7 @@ class KubernetesDriver:
                 await self._update_worker(pod)
         elif event == "DELETED":
             if seen["metadata"]["name"] in self._workers:
-                await self._end(seen["metadata"]["name"], "the pod was deleted")
+                await self._end(seen["metadata"]["name"], deletion_reason(seen))
         else:
             await self._update_worker(seen)
         self._report_waiting_reason()

@@ -237,17 +237,20 @@ class YarnDriver:
             return ""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + EXPLAIN_S
+        reason: str | None = ""
         # Stop waiting if the background poll sees the container's exit first. In that case,
         # `_ended` has removed the container and already logged the reason.
         while loop.time() < deadline and worker_id in self._containers:
             # The NodeManager query needs the YARN container ID, which is unknown until skein
             # reports that the container is running.
             if container.yarn_id:
-                reason = await self._exit_reason(container)
-                if reason or reason is None:
-                    return reason or ""
+                reason = reason or await self._exit_reason(container)
+                if reason is None or (
+                    reason and not yarn_rest.is_ordered_by_resource_manager(reason)
+                ):
+                    break
             await asyncio.sleep(EXPLAIN_PAUSE_S)
-        return ""
+        return reason or ""
 
     async def _exit_reason(self, container: _Container) -> str | None:
         """Ask a container's NodeManager why the container exited.
@@ -317,7 +320,18 @@ class YarnDriver:
             container.yarn_id = seen.yarn_container_id
             container.node_http = seen.yarn_node_http_address
         if state not in _LIVE:
-            reason = await self._exit_reason(container) if container.kill_at_s is None else ""
+            query = partial(
+                yarn_rest.scheduler_reason,
+                seen.exit_message,
+                self._resource_managers,
+                container.node_http,
+            )
+            reason: str | None = await asyncio.to_thread(query)
+            if container.kill_at_s is not None and reason:
+                # The TaskManager was lost and released before YARN reported why.
+                self._listener.ended(container.worker_id, reason)
+            elif container.kill_at_s is None and not reason:
+                reason = await self._exit_reason(container)
             self._ended(container, reason or yarn_rest.one_line(seen.exit_message) or state)
             return
         if state == "RUNNING" and is_new:

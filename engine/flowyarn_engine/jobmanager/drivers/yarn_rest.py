@@ -30,7 +30,7 @@ REASON_CHARS_MAX: Final = 600
 _STATUSES: Final = {
     -100: "aborted by YARN, or its node was lost",
     -101: "the node's disks failed",
-    -102: "preempted by the scheduler",
+    -102: "preempted by YARN's scheduler",
     -103: "killed by YARN for using too much virtual memory",
     -104: "killed by YARN for using too much memory",
     -105: "killed by the ApplicationMaster",
@@ -41,10 +41,12 @@ _STATUSES: Final = {
 
 _STAMP = re.compile(r"^\[[^\]]*\]")
 _MEMORY = re.compile(
-    r"Container \[pid=.*?\] is running .*? beyond the .*? memory limit\. "
-    r"Current usage: .*? memory used",
+    r"Container \[pid=.*?\] is running (?:\S+ )?beyond (?:the )?'?(?P<kind>\w+)'? memory limits?\. "
+    r"Current usage: (?P<physical>[^;]*? memory used)(?:; (?P<virtual>[^;]*? memory used))?",
     re.DOTALL,
 )
+#: Matches skein's version of a memory kill, which contains only the exceeded limit.
+_SKEIN_MEMORY = re.compile(r"exceeding memory limits\.\s*(?P<usage>.*? memory used)?")
 #: Matches the message that a container prints if its node fails the glibc version check in
 #: `flowyarn.deployment.yarn.environment.glibc`.
 _GLIBC = re.compile(r"node \S+ has glibc .*")
@@ -96,12 +98,44 @@ def end_reason(exit_status: int, diagnostics: str) -> str:
     """Describe a container's exit from its exit status and the relevant diagnostics."""
     memory = _MEMORY.search(diagnostics)
     if memory:
-        return f"killed by YARN for using too much memory: {one_line(memory.group())}"
+        if memory["kind"].lower() == "virtual":
+            return f"{_STATUSES[-103]}: {one_line(memory.group())}"
+        return f"{_STATUSES[-104]}: {diagnostics[memory.start() : memory.end('physical')]}"
     if glibc := _GLIBC.search(diagnostics):
         return glibc.group()
     description = _STATUSES.get(exit_status, _exit_text(exit_status))
     line = one_line(diagnostics)
     return f"{description}: {line}" if line and exit_status in _STATUSES else description
+
+
+def scheduler_reason(exit_message: str, resource_managers: list[str], node_http: str) -> str:
+    """Describe an exit that YARN decided on, given skein's message, or return "" for other exits.
+
+    skein drops the exit status, and a NodeManager does not know why the ResourceManager ordered a
+    kill. YARN's message is the same for a lost, an unhealthy and a decommissioned node.
+    """
+    line = one_line(exit_message)
+    if memory := _SKEIN_MEMORY.search(line):
+        usage = memory["usage"] or ""
+        return ": ".join(filter(None, (_STATUSES[-103 if "virtual" in usage else -104], usage)))
+    if "preempted" in line.lower():
+        return _STATUSES[-102]
+    if "*lost* node" not in line:
+        return ""
+    for address in resource_managers:
+        nodes = _get(f"{address}/ws/v1/cluster/nodes?states=UNHEALTHY,DECOMMISSIONED").get("nodes")
+        for node in (nodes or {}).get("node", ()):
+            if node.get("nodeHostName") != node_http.rpartition(":")[0]:
+                continue
+            if node.get("state") == "UNHEALTHY":
+                return f"its YARN node is unhealthy: {one_line(node.get('healthReport', ''))}"
+            return "its YARN node was decommissioned"
+    return "its YARN node was lost"
+
+
+def is_ordered_by_resource_manager(reason: str) -> bool:
+    """Return whether a NodeManager's reason leaves the cause open. See `scheduler_reason`."""
+    return reason.startswith(_STATUSES[-106])
 
 
 def _exit_text(exit_status: int) -> str:

@@ -91,6 +91,8 @@ MOSTLY_LATE: Final = 0.5
 #: rate, it must also reach the slot's limit within GROWTH_HORIZON_MS.
 GROWTH_MS: Final = 1 * _MINUTE
 GROWTH_HORIZON_MS: Final = 20 * _MINUTE
+#: The maximum number of full directories that a finding names.
+DISKS_MAX: Final = 3
 
 
 class Finding(Struct, frozen=True):
@@ -283,6 +285,7 @@ class JobStats(Struct, frozen=True):
         storage: The checkpoint storage access that the job is waiting for, or None if no request is
             outstanding.
         had_bottleneck: Whether the previous diagnosis reported a bottleneck.
+        full_disks: The TaskManagers' directories without free space, as "DIRECTORY on HOST".
     """
 
     now_ms: int
@@ -296,12 +299,14 @@ class JobStats(Struct, frozen=True):
     blocked: tuple[BlockedStats, ...] = ()
     storage: StorageStats | None = None
     had_bottleneck: bool = False
+    full_disks: tuple[str, ...] = ()
 
 
 def diagnose(job: JobStats) -> tuple[Finding, ...]:
     """Return the findings for a job, most severe first."""
     stalls = [*_blocked(job), *_storage(job)]
-    findings = [*stalls, *_same_error(job), *dead_letters(job.dead_letter, job.now_ms)]
+    findings = [*stalls, *_full_disk(job), *_same_error(job)]
+    findings += [*dead_letters(job.dead_letter, job.now_ms)]
     if job.runs_since_ms is None:
         return tuple(findings)
     findings += [*_memory(job)] or [*_memory_growth(job)]
@@ -349,6 +354,17 @@ def _storage(job: JobStats) -> Iterator[Finding]:
             "check its file system, permissions and quota; the JobManager's log has the error",
             storage.since_ms,
         )
+
+
+def _full_disk(job: JobStats) -> Iterator[Finding]:
+    """Report full log and temporary directories of the job's TaskManagers, until space is freed."""
+    if job.full_disks:
+        more = len(job.full_disks) - DISKS_MAX
+        places = ", ".join(job.full_disks[:DISKS_MAX]) + (f" and {more} more" if more > 0 else "")
+        advice = (
+            "free space there; logs and printed output are lost, and tasks that write files fail"
+        )
+        yield Finding("disk-full", f"The disk is full in {places}", advice, job.now_ms)
 
 
 def _watermark_origins(job: JobStats, vertex: VertexStats) -> list[_Part]:

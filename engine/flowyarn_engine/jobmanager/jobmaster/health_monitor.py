@@ -7,7 +7,7 @@ query any subtasks.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -80,8 +80,16 @@ class JobHealthMonitor:
         #: changes.
         self._storage_waits: dict[str, tuple[int, int]] = {}
 
-    def examine(self, jobs: Iterable[JobMaster], now_ms: int) -> None:
-        """Diagnose all jobs. Only running or restarting jobs can have findings."""
+    def examine(
+        self,
+        jobs: Iterable[JobMaster],
+        now_ms: int,
+        full_disks: Mapping[str, Sequence[str]] | None = None,
+    ) -> None:
+        """Diagnose all jobs. Only running or restarting jobs can have findings.
+
+        `full_disks` contains the directories without free space, by TaskManager.
+        """
         before, self._past = self._past, {}
         waits, self._storage_waits = self._storage_waits, {}
         for master in jobs:
@@ -90,6 +98,7 @@ class JobHealthMonitor:
                     self._job_stats(master, before, now_ms),
                     blocked=tuple(_blocked(master)),
                     storage=self._storage(master, waits.get(master.job_id), now_ms),
+                    full_disks=_full_disks(master, full_disks) if full_disks else (),
                     had_bottleneck=any(finding.rule == "bottleneck" for finding in master.findings),
                 )
                 master.findings = diagnosis.diagnose(stats)
@@ -268,6 +277,16 @@ def _catches_up(
 
 def _is_rescaling(record: FailureRecord) -> bool:
     return record.failure.error_class == RESCALING
+
+
+def _full_disks(master: JobMaster, directories: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+    attempts = (subtask.current for subtask in master.executions.subtasks())
+    places = {
+        f"{directory} on {attempt.host}"
+        for attempt in attempts
+        for directory in directories.get(attempt.resource_id, ())
+    }
+    return tuple(sorted(places))
 
 
 def _error(record: FailureRecord) -> ErrorStats:

@@ -266,9 +266,11 @@ class JobCheckpoints:
                 return self.handle(acknowledged)
             case "checkpoint_declined":
                 declined = message.checkpoint_declined
-                reason = f"{declined.reason.task}: {declined.reason.message}"
+                cause = declined.reason
+                place = " on ".join(filter(None, (cause.task, cause.location)))
+                reason = f"{place}: {cause.message}"
                 return self.handle(
-                    msg.Declined(declined.checkpoint_id, reason, at_ms, declined.attempt_id)
+                    msg.Declined(declined.checkpoint_id, reason, at_ms, declined.attempt_id, cause)
                 )
             case "coordinator_snapshot":
                 coordinator_snapshot = message.coordinator_snapshot

@@ -9,15 +9,23 @@ from __future__ import annotations
 
 import re
 
+from msgspec.structs import replace
+
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import InputLostError
-from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionVertex
+from flowyarn_engine.checkpoint.messages import FailJob
+from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, ExecutionVertex
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.rpc import control_pb2 as pb
 
 #: The error classes reported by a task that lost its connection to another task. Such an error is
 #: treated as a consequence of another failure, unless its traceback contains user code.
 SECONDARY = frozenset({"ClusterError", "DataConnectionError"})
+#: A slot that died at most this long before its TaskManager's container ended with it (ms). The
+#: time covers the wait for the container's exit status.
+SAME_EXIT_MS = 15_000
+#: The maximum number of hosts that a message lists.
+_HOSTS_MAX = 5
 
 
 class JobFailures:
@@ -39,6 +47,7 @@ class JobFailures:
         self.restart_causes: list[FailureRecord] = []
         self.late: frozenset[str] = frozenset()
         self._max_entries = max_entries
+        self._resume_hint = ""
 
     def add(self, record: FailureRecord, status: JobStatus) -> None:
         """Record a failure, and make it the root cause unless the job is already terminating."""
@@ -68,6 +77,42 @@ class JobFailures:
             if record not in self.history:
                 self.add(record, status)
 
+    def correct(
+        self, resource_id: str, reason: pb.Failure, lost_ms: int, *, ends_slots: bool
+    ) -> None:
+        """Replace the failures that the loss of a TaskManager at `lost_ms` caused with `reason`.
+
+        Args:
+            resource_id: The TaskManager.
+            reason: The better explanation of the loss.
+            lost_ms: The time at which the JobManager noticed the loss.
+            ends_slots: Whether the cause also killed the slots, which may have been noticed first.
+        """
+
+        def corrected(record: FailureRecord) -> FailureRecord:
+            failure, age_ms = record.failure, lost_ms - record.at_ms
+            if failure.error_class == reason.error_class:
+                is_caused = age_ms == 0 and failure.message.startswith(
+                    f"TaskManager {resource_id} "
+                )
+            else:
+                is_slot = failure.error_class == "SlotLost" and record.resource_id == resource_id
+                is_symptom = is_slot or failure.peer == resource_id
+                is_caused = ends_slots and is_symptom and 0 <= age_ms <= SAME_EXIT_MS
+            if not is_caused:
+                return record
+            copy = pb.Failure()
+            copy.CopyFrom(reason)
+            if record is self.root and self._resume_hint:
+                copy.hint += f"; {self._resume_hint}"
+            if failure.peer:  # the task that reported the failure ran elsewhere
+                return FailureRecord(copy, record.at_ms, "", resource_id, reason.location)
+            return replace(record, failure=copy)
+
+        self.history = list(map(corrected, self.history))
+        self.restart_causes = list(map(corrected, self.restart_causes))
+        self.root = self.root and corrected(self.root)
+
     def interrupted(self, subtask: ExecutionVertex, where: pb.Failure) -> None:
         """Show in the root cause where a task was stuck when a checkpoint failed.
 
@@ -84,7 +129,7 @@ class JobFailures:
     def advise_resuming(self, hint: str) -> None:
         """Append a hint to the root cause, unless lost input would fail a resumed job again."""
         if self.root is not None and self.root.failure.error_class != InputLostError.__name__:
-            failure = self.root.failure
+            failure, self._resume_hint = self.root.failure, hint
             failure.hint = "; ".join(filter(None, (failure.hint, hint)))
 
 
@@ -103,9 +148,26 @@ def record_of(
         at_ms,
         reason.task or subtask.task_name,
         current.resource_id,
-        current.host or host,
+        current.host or host or reason.location,
         current.attempt,
     )
+
+
+def checkpoint_failure(outcome: FailJob, executions: ExecutionGraph) -> pb.Failure:
+    """Return the failure for a checkpoint, with the hosts that declined or delayed it."""
+    reason = pb.Failure(error_class="CheckpointError", message=outcome.reason)
+    if outcome.cause is not None:
+        reason.location, reason.hint = outcome.cause.location, outcome.cause.hint
+        reason.message = outcome.reason.removesuffix(f"\nHint: {reason.hint}")
+        return reason
+    late = filter(None, map(executions.current, outcome.late))
+    hosts = sorted({subtask.current.host for subtask in late})
+    if len(hosts) == 1:
+        reason.location = hosts[0]
+    elif hosts:
+        more = f" and {len(hosts) - _HOSTS_MAX} more hosts" if len(hosts) > _HOSTS_MAX else ""
+        reason.message += f" on {', '.join(hosts[:_HOSTS_MAX])}{more}"
+    return reason
 
 
 def raised_at(reason: pb.Failure) -> str:

@@ -45,7 +45,11 @@ from flowyarn_engine.jobmanager.jobmaster.failover_regions import region_of
 from flowyarn_engine.jobmanager.jobmaster.host_exclusions import ExclusionDue
 from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import JobCheckpoints, Outcome
 from flowyarn_engine.jobmanager.jobmaster.job_coordinators import JobCoordinators, LastCommits
-from flowyarn_engine.jobmanager.jobmaster.job_failures import JobFailures, record_of
+from flowyarn_engine.jobmanager.jobmaster.job_failures import (
+    JobFailures,
+    checkpoint_failure,
+    record_of,
+)
 from flowyarn_engine.jobmanager.jobmaster.job_hosts import (
     LAST_RESTART_POLL_MS,
     HostPolicy,
@@ -298,7 +302,7 @@ class JobMaster:
             self.failures.restarts_for(FailureRecord(reason, at_ms))
             return
         if end.failure is not None:
-            record = FailureRecord(end.failure, end.ended_ms, end.failure.task)
+            record = record_of(end.failure, end.ended_ms, None)
             self.failures.add(record, self.status)
         self.status = end.status
         self.timestamps = {JobStatus.INITIALIZING: end.started_ms, end.status: end.ended_ms}
@@ -747,7 +751,7 @@ class JobMaster:
                     self._commands += self.checkpoints.close_tasks()
                 case FailJob():
                     self.failures.late = frozenset(outcome.late)
-                    reason = failure("CheckpointError", outcome.reason)
+                    reason = checkpoint_failure(outcome, self.executions)
                     culprit = self.hosts.culprit(outcome.late or (outcome.declined_by,))
                     self._failed(record_of(reason, at_ms, culprit))
                     self._settle(at_ms)

@@ -129,11 +129,13 @@ class FailureView(Struct, frozen=True):
     attempt: int
 
     def one_line_summary(self) -> str:
-        """Return a one-line summary, such as "ValueError: bad in Map (2/4) (job.py, line 12)"."""
+        """Return a one-line summary, such as "KeyError: 7 in Map (2/4) on a (job.py, line 12)"."""
         lines = self.failure.message.strip().splitlines()
         text = f"{self.failure.error_class}: {lines[0]}" if lines else self.failure.error_class
         task_name = re.sub(r"#\d+$", "", self.task)
         text = f"{text} in {task_name}" if task_name else text
+        if self.host and not re.search(rf" on {re.escape(self.host)}[ :]", text):
+            text += f" on {self.host}"
         line = raised_at(self.failure)
         return f"{text} ({line})" if line else text
 

@@ -54,7 +54,10 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
 )
 from flowyarn_engine.jobmanager.storage.failed_call_store import store_with_checkpoints
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
+from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import failure
+from flowyarn_engine.taskmanager.failures.error_report import failure_of
+from flowyarn_engine.taskmanager.failures.full_disk import explain_full_disk
 
 logger = logging.getLogger(__name__)
 
@@ -188,6 +191,7 @@ class JobStorage:
         reason = failure(
             type(error).__name__, error.message, detail=error.detail or "", hint=error.hint or ""
         )
+        explain_full_disk(reason, error)
         self._respond(StorageRejected(action.run, reason))
 
     def _begin(self, action: OpenStorage) -> StorageOpened:
@@ -252,24 +256,27 @@ class JobStorage:
             if action.savepoint and action.savepoint.directory:
                 _savepoint_directory(action.savepoint.directory).make(self._settings.mode)
         except FlowyarnError as error:
-            self._respond(Declined(action.checkpoint_id, str(error), self._now_ms()))
+            cause = failure_of(error)
+            self._respond(
+                Declined(action.checkpoint_id, _reason(cause), self._now_ms(), cause=cause)
+            )
         else:
             self._respond(DirectoryCreated(action.checkpoint_id))
 
     def _publish(self, action: PublishMetadata) -> None:
         checkpoint_id = action.checkpoint_id
-        reason = ""
+        cause = pb.Failure()
         try:
             self._write_savepoint(action)
             self._opened.publish(checkpoint_id, metadata.write(action.metadata))
             complete = True
         except FlowyarnError as error:
-            reason = str(error)
+            cause = failure_of(error)
             complete = self._settled(checkpoint_id)
         if complete:
             self._respond(Published(checkpoint_id, self._now_ms()))
         else:
-            self._respond(NotPublished(checkpoint_id, reason, self._now_ms()))
+            self._respond(NotPublished(checkpoint_id, _reason(cause), self._now_ms(), cause))
 
     def _write_savepoint(self, action: PublishMetadata) -> None:
         """Copy the checkpoint to the requested savepoint directory, if any.
@@ -355,3 +362,9 @@ class JobStorage:
 
 def _savepoint_directory(path: str) -> SavepointDirectory:
     return SavepointDirectory(files_of(path), path)
+
+
+def _reason(cause: pb.Failure) -> str:
+    return "\n".join(
+        filter(None, (cause.message, cause.detail, cause.hint and f"Hint: {cause.hint}"))
+    )

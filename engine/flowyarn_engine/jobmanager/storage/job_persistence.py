@@ -257,6 +257,6 @@ def end_of(master: JobMaster, retained: bool = False) -> JobEnd:
     if root is not None and status in (JobStatus.FAILED, JobStatus.SUSPENDED):
         cause = pb.Failure()
         cause.CopyFrom(root.failure)
-        cause.task = root.task
+        cause.task, cause.location = root.task, root.host
     times = master.timestamps
     return JobEnd(status, times[JobStatus.INITIALIZING], times[status], cause, retained)

@@ -23,6 +23,15 @@ function repeatCount(group) {
   return h("span", { class: "pill" }, `${group.length} times${record}`);
 }
 
+/** Name the latest task of a group and the hosts of all its entries. */
+function place(group) {
+  const [latest] = group;
+  if (!latest.location) return latest.taskName ? h("p", null, latest.taskName) : null;
+  const others = new Set(group.map((entry) => entry.location).filter((host) => host && host !== latest.location));
+  const host = latest.taskManagerId ? h("a", { href: `#/taskmanager/${encodeURIComponent(latest.taskManagerId)}` }, latest.location) : latest.location;
+  return h("p", null, latest.taskName ? `${latest.taskName} on ` : "On ", host, others.size ? `, earlier on ${[...others].join(", ")}` : null);
+}
+
 export function exceptions({ exceptions: response }) {
   const groups = groupByTraceback(response.exceptionHistory.entries);
   if (!groups.length) return h("section", { class: "card" }, h("p", { class: "empty" }, "No exceptions."));
@@ -31,8 +40,7 @@ export function exceptions({ exceptions: response }) {
     return h("section", { class: "card", key: `exception-${index}` },
       h("div", { class: "row between" }, h("h2", null, latest.exceptionName || "Failure", repeatCount(group)),
         h("span", { class: "quiet" }, group.length > 1 ? [timestamp(first.timestamp), " to "] : null, timestamp(latest.timestamp))),
-      latest.taskName ? h("p", null, latest.taskName, latest.taskManagerId
-        ? [" on ", h("a", { href: `#/taskmanager/${encodeURIComponent(latest.taskManagerId)}` }, latest.location)] : null) : null,
+      place(group),
       h("pre", { class: "trace", tabindex: "0" }, latest.stacktrace));
   });
 }

@@ -19,6 +19,7 @@ import flowyarn_engine
 from flowyarn.errors import DataConnectionError, FlowyarnError, StateError, TaskCancelled
 from flowyarn.system.text import short
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.failures.full_disk import explain_full_disk
 
 #: Longer error strings are truncated so that they fit in a message and remain readable.
 TEXT_MAX: Final = 64 * 1024
@@ -69,6 +70,7 @@ def failure_of(error: BaseException, *, task: str = "", operator: str | None = N
         operator and isinstance(error, TypeError | AttributeError) and _was_called_with_none(error)
     ):
         failure.hint = "the upstream function returned None; check whether it is missing a `return`"
+    explain_full_disk(failure, error)
     return failure
 
 

@@ -35,9 +35,9 @@ def oom_kill_count(root: Path = Path("/")) -> int:
         root: The directory that contains `proc` and `sys`.
 
     Returns:
-        The count, or 0 if the system has no memory cgroup.
+        The count. Outside a memory cgroup, it is the count for the whole machine, or 0 if unknown.
     """
-    for path in _oom_counter_files(root):
+    for path in (*_oom_counter_files(root), root / "proc/vmstat"):
         with suppress(OSError):
             for line in path.read_text().splitlines():
                 if line.startswith("oom_kill "):

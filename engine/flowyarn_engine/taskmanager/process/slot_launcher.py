@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from flowyarn.errors import ClusterError
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc.exit_hints import OUT_OF_MEMORY
 from flowyarn_engine.rpc.frames import FrameDecoder, encode
 from flowyarn_engine.taskmanager.diagnostics.output import OutputPump, Sink
 from flowyarn_engine.taskmanager.process import slot_environment, zygote_cache
@@ -35,9 +36,6 @@ SLOT: Final = "flowyarn_engine.taskmanager.process.slot_process"
 
 #: Terminal task states. A task's output is flushed before such a state is reported.
 _TERMINAL: Final = (pb.FINISHED, pb.CANCELED, pb.FAILED)
-
-#: The description of an exit that the kernel's out-of-memory killer caused.
-OUT_OF_MEMORY: Final = "killed by the kernel: out of memory"
 
 OnMessage = Callable[[pb.FromSlot], None]
 #: Called once when the slot exits, with a description such as "killed by SIGKILL".

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import socket
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -312,6 +313,7 @@ def test_coordinator_failure_fails_the_job() -> None:
         hosts[0].say(pb.FromSlot(coordinator_failed=failed))
         ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.root_failure is not None
+        reason.location = socket.gethostname()
         assert ended.root_failure.failure == reason
         assert hosts[0].messages[-1] == "stop"
         hosts[0].end(None)  # Has no effect: the job has ended.

@@ -62,9 +62,11 @@ def test_failure_without_traceback_does_not_repeat_message() -> None:
 def test_failure_is_summarized_in_one_line() -> None:
     failure = pb.Failure(error_class="ValueError", message="no price\nin line 7")
     view = FailureView(failure, 0, "Map #1 (1/2)#3", "manager", "host", 0, 3)
-    assert view.one_line_summary() == "ValueError: no price in Map #1 (1/2)"
+    assert view.one_line_summary() == "ValueError: no price in Map #1 (1/2) on host"
     failure.traceback = '  File "/a/lib.py", line 3, in f\n  File "/a/job.py", line 12, in g\n'
-    assert view.one_line_summary() == "ValueError: no price in Map #1 (1/2) (job.py, line 12)"
+    assert (
+        view.one_line_summary() == "ValueError: no price in Map #1 (1/2) on host (job.py, line 12)"
+    )
     nameless = FailureView(pb.Failure(error_class="KeyError"), 0, "", "", "", -1, -1)
     assert nameless.one_line_summary() == "KeyError"
 

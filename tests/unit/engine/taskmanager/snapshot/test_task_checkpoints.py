@@ -675,6 +675,7 @@ def test_full_disk_declines_checkpoint_and_leaves_no_file(
     gate.elements += [(0, timed((1, 1))), (0, BARRIER)]
     played.run()
     assert played.declined().message == (
+        f"disk full in {tmp_path}/chk-1: "
         f"writing {tmp_path}/chk-1/attempt.state failed: No space left on device"
     )
     assert list((tmp_path / "chk-1").iterdir()) == []

@@ -5,9 +5,11 @@ from __future__ import annotations
 import re
 
 import pytest
+from browser import chromium
 from host_cluster import HostCluster, Job
 from hosts import Host, partition, reset
 from processes import await_condition
+from requirements import require
 
 TASK_MANAGER = "entrypoint.task_manager"
 
@@ -81,6 +83,22 @@ def test_partition_and_kill_have_different_messages_and_hints() -> None:
         assert "Hint: the process was probably killed or has crashed" in info
         assert "memory" not in info
         assert re.search(r"job restarting .* host=tm2 cause=", cluster.log(master))
+
+
+@pytest.mark.extended
+def test_web_ui_shows_the_host_and_the_hint_of_a_partition() -> None:
+    require("chromium", "chromedriver")
+    with HostCluster(options={"security.ssl.rest.enabled": "false"}) as cluster:
+        job, master = running_job(cluster), cluster.job_manager
+        with partition(cluster.task_managers[0], master):
+            await_info(job, "was lost")
+        url = re.findall(r"http://\S+", cluster.flow("web"))[0]
+        with cluster.network.switch.entered(), chromium() as browser:
+            browser.open(url.replace(master.name, master.address))
+            browser.click("a", "endless")
+            browser.click("a", "Exceptions")
+            browser.find("p", "on tm1")
+            browser.find("pre.trace", "Hint: check the network between tm1 and jm1")
 
 
 @pytest.mark.extended

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn_engine.jobmanager.drivers import yarn, yarn_rest
 from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
@@ -91,6 +92,31 @@ def test_driver_polls_the_node_manager_for_the_container_exit_reason(
 
     asyncio.run(run())
     assert late_s < 20
+
+
+def test_preemption_is_reported_after_the_container_was_released() -> None:
+    application, listener = Application(), Listener()
+
+    async def run() -> None:
+        driver = YarnDriver(
+            cast(YarnApplication, application),
+            {},
+            memory_mib=512,
+            application_id="application_1_0001",
+            resource_managers=[],
+        )
+        driver.start(listener)
+        driver.request("tm-1")
+        await listener.runs.wait()
+        driver.release("tm-1")
+        application.exit_message = "Container preempted by scheduler"
+        async with asyncio.timeout(DEADLINE_S):
+            while not listener.reasons:
+                await asyncio.sleep(0.01)
+        await driver.close()
+
+    asyncio.run(run())
+    assert listener.reasons == ["preempted by YARN's scheduler"]
 
 
 def test_exit_reason_is_read_from_skein_if_the_node_manager_does_not_know_the_container(

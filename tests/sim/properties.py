@@ -131,6 +131,8 @@ class Properties:
                 self.accepted(command.event)
             case cp.TaskManagerLost():
                 self.manager_lost(command)
+            case cp.LossExplained():
+                self.loss_explained(command.reason)
             case working.RequestWorker():
                 self.workers.requested(command)
             case working.ReleaseWorker():
@@ -346,6 +348,13 @@ class Properties:
             )
         for job_id in self.world.jobs:
             self.world.cause(job_id, command.reason)
+
+    def loss_explained(self, reason: pb.Failure) -> None:
+        """Accept a correction as a cause for the jobs that have the loss itself as a cause."""
+        loss, _, _ = reason.message.partition(": ")
+        for causes in self.world.causes.values():
+            if any(cause.message.startswith(f"{loss}: ") for cause in causes):
+                causes.append(reason)
 
     # ---------------------------------------------------------------- submission
 

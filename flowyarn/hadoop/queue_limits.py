@@ -105,13 +105,14 @@ def queue_limits(
         if not total_mib or any(metrics.get(key) for key in _REMOVED_NODES):
             return None
         growth = 1 + sum(metrics.get(key, 0) for key in _ABSENT_NODES) / metrics["activeNodes"]
-        name = str(application["queue"])
+        full_name = str(application["queue"])
+        name = full_name.removeprefix("root.")
         if scheduler["type"] == "fairScheduler":
-            [path] = _paths_to(scheduler["rootQueue"], name)
+            [path] = _paths_to(scheduler["rootQueue"], full_name)
             limit_mib = min(queue["maxResources"]["memory"] for queue in path)
             return QueueLimits(name, _binding(limit_mib, total_mib, growth))
         if scheduler["type"] == "capacityScheduler":
-            [path] = _paths_to(scheduler, name)
+            [path] = _paths_to(scheduler, full_name)
             step_mib = int(setting(MINIMUM_ALLOCATION) or 0)
             return _capacity_limits(name, path[-1], total_mib, growth, step_mib)
     except (FlowyarnError, OSError, ValueError, LookupError, TypeError, ArithmeticError):

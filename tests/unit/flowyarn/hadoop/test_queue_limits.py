@@ -75,13 +75,13 @@ def test_queue_limits_are_read_from_the_scheduler(
 
 
 def test_user_limit_is_ignored_if_its_rounding_is_unknown() -> None:
-    assert limits_of(capacity_scheduler(), step=None) == QueueLimits("root.etl", 10_240)
+    assert limits_of(capacity_scheduler(), step=None) == QueueLimits("etl", 10_240)
 
 
 def test_absent_nodes_are_assumed_to_return() -> None:
     metrics = {"clusterMetrics": {**METRICS, "lostNodes": 1, "unhealthyNodes": 3}}
     limits = limits_of(capacity_scheduler(), {"/metrics": metrics})
-    assert limits == QueueLimits("root.etl", 20_480, 8192, 1024)
+    assert limits == QueueLimits("etl", 20_480, 8192, 1024)
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,9 @@ if it can get slots elsewhere (job_hosts.py), and otherwise stays. The rules are
 - A broken data connection counts against both ends, but only one end is excluded. If the other end
   then fails with a third host too, the exclusion moves to that end.
 - At most `hosts_max` hosts are excluded, and never all hosts of the cluster. At the limit, a new
-  exclusion replaces the oldest. If all exclusions have the same cause as the new one, the failure
-  follows the job, as with a bad record. They all end, and that cause is ignored for a while.
+  exclusion replaces the oldest. If they all have the same cause, and the job has made no progress
+  in between, the failure follows the job, as with a bad record. All exclusions then end, and that
+  cause is ignored until the job makes progress or the window has passed.
 
 This state machine does no I/O and reads no clock, because the events carry timestamps.
 """
@@ -43,6 +44,7 @@ class HostsFailed(Struct, frozen=True):
         delay_ms: The restart delay, which does not count toward the window or the exclusion.
         detection_ms: The time that such a failure can take to be noticed. It extends the window.
         cluster_hosts: The number of hosts in the cluster, or None if it is unknown.
+        progress: The number of checkpoints that the job has completed.
     """
 
     hosts: tuple[str, ...]
@@ -52,6 +54,7 @@ class HostsFailed(Struct, frozen=True):
     delay_ms: int = 0
     detection_ms: int = 0
     cluster_hosts: int | None = None
+    progress: int = 0
 
 
 class ExclusionDue(Struct, frozen=True):
@@ -141,12 +144,14 @@ class HostExclusions:
         self._failures: list[_Failure] = []
         #: Cause -> the time until which it is ignored, because it followed the job to every host.
         self._ignored: dict[str, int] = {}
+        #: The job's progress at its last failure, and at the last failure on an excluded host.
+        self._progress = self._excluded_progress = 0
 
     def handle(self, event: HostsFailed | ExclusionDue) -> list[ExclusionCommand]:
         """Process an event and return the commands that the caller must execute in order."""
         had_exclusions = bool(self.excluded)
         commands = self._expire(event.at_ms)
-        if isinstance(event, HostsFailed) and event.cause not in self._ignored:
+        if isinstance(event, HostsFailed):
             commands += self._failed(event)
         key = (EXCLUSION_TIMER, self._job_id)
         if self.excluded:
@@ -166,6 +171,10 @@ class HostExclusions:
         return self._end(expired, "the exclusion expired")
 
     def _failed(self, event: HostsFailed) -> list[ExclusionCommand]:
+        if event.progress != self._progress:
+            self._progress, self._ignored = event.progress, {}
+        if event.cause in self._ignored:
+            return []
         # An excluded end explains a broken connection, so the other end is not suspected.
         suspects = [host for host in event.hosts if host in self.excluded][:1] or event.hosts
         resumes_ms = event.at_ms + event.delay_ms
@@ -188,10 +197,11 @@ class HostExclusions:
             self.excluded[host] = replace(
                 exclusion, since_ms=previous.since_ms, failures=previous.failures + 1
             )
+            self._excluded_progress = event.progress
             return []
         if len(times) < self._settings.failures_max:
             return []
-        return self._exclude(exclusion, self._limit(event.cluster_hosts))
+        return self._exclude(exclusion, self._limit(event.cluster_hosts), until_ms)
 
     def _failure_times(self, host: str) -> list[int]:
         return [failure.at_ms for failure in self._failures if failure.host == host]
@@ -200,20 +210,32 @@ class HostExclusions:
         hosts_max = self._settings.hosts_max
         return hosts_max if cluster_hosts is None else min(hosts_max, cluster_hosts - 1)
 
-    def _exclude(self, exclusion: Exclusion, limit: int) -> list[ExclusionCommand]:
+    def _follows_job(self, exclusion: Exclusion) -> bool:
+        """Return whether the job has left each excluded host only to fail in the same way."""
+        return (
+            not exclusion.peer
+            and self._progress == self._excluded_progress
+            and all(other.cause == exclusion.cause for other in self.excluded.values())
+            and any(failure.host in self.excluded for failure in self._failures)
+        )
+
+    def _exclude(
+        self, exclusion: Exclusion, limit: int, window_end_ms: int
+    ) -> list[ExclusionCommand]:
         if limit <= 0:
             return []
         host = exclusion.host
         wrong_ends = [e.host for e in self.excluded.values() if e.peer == host]
         commands = self._end(wrong_ends, f"{host} is the more likely cause")
         surplus = len(self.excluded) + 1 - limit
-        if surplus > 0 and all(e.cause == exclusion.cause for e in self.excluded.values()):
-            self._ignored[exclusion.cause] = exclusion.until_ms
+        if surplus > 0 and self._follows_job(exclusion):
+            self._ignored[exclusion.cause] = window_end_ms
             self._failures = []
             return commands + self._end([*self.excluded], "the failure occurs on other hosts too")
         if surplus > 0:
             commands += self._end([*self.excluded][:surplus], f"{host} takes its place")
         self.excluded[host] = exclusion
+        self._excluded_progress = self._progress
         return [*commands, HostExcluded(self._job_id, exclusion)]
 
     def _end(self, hosts: list[str], reason: str) -> list[ExclusionCommand]:

@@ -70,7 +70,7 @@ class JobFailures:
         root = self.root
         if status not in (JobStatus.FAILING, JobStatus.RESTARTING) or root is None:
             return
-        if is_secondary(root.failure) and not is_secondary(record.failure):
+        if _is_secondary(root.failure) and not _is_secondary(record.failure):
             self.root = record
             if status is JobStatus.RESTARTING:
                 self.restart_causes[-1] = record
@@ -176,6 +176,5 @@ def raised_at(reason: pb.Failure) -> str:
     return f"{frames[-1][0]}, line {frames[-1][1]}" if frames else ""
 
 
-def is_secondary(reason: pb.Failure) -> bool:
-    """Return whether a failure only reports a lost connection to another task."""
+def _is_secondary(reason: pb.Failure) -> bool:
     return reason.error_class in SECONDARY and not reason.traceback

@@ -25,7 +25,7 @@ from flowyarn_engine.jobmanager.jobmaster.host_exclusions import (
     HostsFailed,
 )
 from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import JobCheckpoints
-from flowyarn_engine.jobmanager.jobmaster.job_failures import is_secondary, raised_at
+from flowyarn_engine.jobmanager.jobmaster.job_failures import raised_at
 from flowyarn_engine.jobmanager.jobmaster.job_messages import AvoidHosts, FailureRecord, JobCommand
 from flowyarn_engine.jobmanager.jobmaster.job_slots import JobSlots
 from flowyarn_engine.jobmanager.jobmaster.scheduler import SlotKey, required_slots, slot_of
@@ -80,6 +80,7 @@ class JobHosts:
         self._job_id = executions.graph.job_id
         self._executions = executions
         self._slots = slots
+        self._checkpoints = checkpoints
         self._cluster = policy.cluster if policy else None
         #: The time that failing checkpoints can take to fail the job.
         self._checkpoint_ms = 0
@@ -135,6 +136,7 @@ class JobHosts:
             delay_ms=self._delay_ms,
             detection_ms=self._cluster.detection_ms + (self._checkpoint_ms if is_checkpoint else 0),
             cluster_hosts=self._cluster.count({*hosts, *self._exclusions.excluded}),
+            progress=self._checkpoints.history.completed if self._checkpoints else 0,
         )
         return [*self._exclusions.handle(failed), *self._announce(at_ms)]
 
@@ -189,8 +191,10 @@ class JobHosts:
         """Return the hosts that a failure counts against, the easiest to leave first."""
         if root.attempt is None or not root.host:
             return ()  # the failure did not occur in a slot
+        if root.failure.error_class == "TaskManagerLost" and "preempted" in root.failure.message:
+            return ()  # the scheduler's decision does not indicate a faulty host
         if not root.failure.peer:
-            return () if is_secondary(root.failure) else (root.host,)
+            return (root.host,)
         attempts = (subtask.current for subtask in self._executions.subtasks())
         peer = next((a.host for a in attempts if a.resource_id == root.failure.peer), "")
         if peer in ("", root.host):

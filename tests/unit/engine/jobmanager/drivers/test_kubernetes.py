@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from flowyarn.kubernetes.api import KubernetesError
+from flowyarn.kubernetes.pods import avoiding_nodes
 from flowyarn_engine.jobmanager.drivers.kubernetes import KubernetesDriver
 
 TEMPLATE = {
@@ -192,3 +193,19 @@ def test_pod_deleted_between_watches_is_detected() -> None:
             await it.listener.hears("ended", "tm-1", "the pod no longer exists")
 
     asyncio.run(run())
+
+
+def test_avoided_nodes_narrow_every_term_of_the_templates_node_affinity() -> None:
+    key = "requiredDuringSchedulingIgnoredDuringExecution"
+    zones = [{"matchExpressions": [{"key": zone, "operator": "Exists"}]} for zone in "ab"]
+    spec = {"affinity": {"nodeAffinity": {key: {"nodeSelectorTerms": zones}}}}
+    fields = [{"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in "xy"]
+    required = avoiding_nodes(spec, {"y", "x"}, is_required=True)["affinity"]["nodeAffinity"]
+    assert required == {key: {"nodeSelectorTerms": [{**z, "matchFields": fields} for z in zones]}}
+    preferred = avoiding_nodes(spec, {"y", "x"}, is_required=False)["affinity"]["nodeAffinity"]
+    assert preferred == {
+        key: {"nodeSelectorTerms": zones},
+        "preferredDuringSchedulingIgnoredDuringExecution": [
+            {"weight": 100, "preference": {"matchFields": fields}}
+        ],
+    }

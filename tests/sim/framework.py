@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from tests.sim.task_manager import TaskManager
 
 HOSTS = ("node0", "node1", "node2")
+FAVORITE_CONTAINERS = 6
 REGISTRATION_TIMEOUT_MS = 4_000
 IDLE_TIMEOUT_MS = 3_000
 RETRY_INTERVAL_MS = 1_500
@@ -28,6 +29,7 @@ class Container:
     """The actual state of a worker's container."""
 
     worker_id: str
+    request: working.RequestWorker
     host: str = ""
     manager: TaskManager | None = None
     released: bool = False
@@ -46,12 +48,17 @@ class Framework:
         self.broken_host = rng.choice((None, "node1"))
         self.containers: dict[str, Container] = {}
         self.settings = _settings(rng)
+        self.hosts: tuple[str, ...] = HOSTS
+        #: Whether a spare waits for a host that is not avoided, as on Kubernetes.
+        self.has_affinity = False
+        #: The host that receives all containers until it runs `FAVORITE_CONTAINERS` of them.
+        self.favorite = ""
 
     # ---------------------------------------------------------------------- commands to the driver
 
     def request(self, command: working.RequestWorker) -> None:
         """Request a container."""
-        container = self.containers[command.worker_id] = Container(command.worker_id)
+        container = self.containers[command.worker_id] = Container(command.worker_id, command)
         rng, world = self.world.rng, self.world
         delay = rng.randrange(20, 2_000)
         if world.faulty() and not self.calm:
@@ -78,7 +85,10 @@ class Framework:
         rng, world = self.world.rng, self.world
         if container.over or (container.released and rng.random() < 0.8):
             return  # Otherwise, the allocation was already in progress.
-        container.host = rng.choice(HOSTS)
+        container.host = self.place(container.request)
+        if not container.host:
+            world.post(working.WorkersWait("no node matches the pod's affinity"))
+            return
         event_type = working.WorkerAllocated
         told_ms = rng.randrange(1, 1_000)  # The driver polls periodically.
         world.later(told_ms, self.report_allocation, container, event_type)
@@ -92,6 +102,18 @@ class Framework:
         else:
             world.later(rng.randrange(1, 1_500), self.start, container)
 
+    def place(self, request: working.RequestWorker) -> str:
+        """Return the host for a container, or "" if it cannot be scheduled."""
+        hosts = list(self.hosts)
+        if self.has_affinity:
+            hosts = [host for host in hosts if host not in request.avoided]
+            hosts = hosts or ([] if request.is_spare else list(self.hosts))
+        used = sum(c.host == self.favorite and not c.over for c in self.containers.values())
+        if self.favorite in hosts and used < FAVORITE_CONTAINERS:
+            return self.favorite
+        hosts = [host for host in hosts if host != self.favorite] or hosts
+        return self.world.rng.choice(hosts) if hosts else ""
+
     def report_allocation(
         self, container: Container, event_type: type[working.WorkerAllocated]
     ) -> None:
@@ -104,7 +126,7 @@ class Framework:
         """Start the TaskManager process in a container."""
         if container.over and container.host:
             return
-        container.manager = self.world.start_worker(container.worker_id)
+        container.manager = self.world.start_worker(container.worker_id, container.host or HOSTS[0])
         container.over = False
 
     def end(self, container: Container, reason: str) -> None:

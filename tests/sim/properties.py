@@ -147,6 +147,7 @@ class Properties:
                         "again",
                         "asked for",
                         "idle for",
+                        "not needed on",
                         "exit code",
                         "refused",
                     )
@@ -427,7 +428,7 @@ class Properties:
             or failure.error_class == "CheckpointError",  # see checkpoint_properties
             f"job {job_id} failed with a cause that never occurred: {failure.message}",
         )
-        if strategy == "none":
+        if strategy == "none" and job_id not in self.world.disconnected_jobs:
             require(
                 failure.error_class != "ClusterError",
                 f"job {job_id} reports a lost peer instead of the root cause",

@@ -1,4 +1,4 @@
-"""Replay one seed and print its trace: python -m tests.sim.replay SEED [TEXT]
+"""Replay one seed and print its trace: python -m tests.sim.replay [WORLD:]SEED [TEXT]
 
 With TEXT, print only the lines that contain it, such as part of a job ID or attempt ID.
 """
@@ -8,7 +8,10 @@ from __future__ import annotations
 import sys
 
 from flowyarn_engine.jobmanager.control import control_plane as cp
+from tests.sim.bad_hosts import BadHostWorld, RelocationWorld
 from tests.sim.simulation import World
+
+WORLDS = {world.__name__: world for world in (World, BadHostWorld, RelocationWorld)}
 
 
 def show(item: object) -> str:
@@ -23,9 +26,8 @@ def show(item: object) -> str:
     return f"{type(item).__name__} {connection} {' '.join(text.split())}"[:400]
 
 
-def replay(seed: int, only: str) -> None:
+def replay(world: World, only: str) -> None:
     """Run the simulation and print the events and commands that contain `only`."""
-    world = World(seed)
     before, saw = world.properties.before, world.properties.saw
 
     def trace(mark: str, item: object) -> None:
@@ -47,4 +49,5 @@ def replay(seed: int, only: str) -> None:
 
 
 if __name__ == "__main__":
-    replay(int(sys.argv[1]), sys.argv[2] if len(sys.argv) > 2 else "")
+    name, _, seed = sys.argv[1].rpartition(":")
+    replay(WORLDS[name or "World"](int(seed)), sys.argv[2] if len(sys.argv) > 2 else "")

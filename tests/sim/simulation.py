@@ -21,6 +21,7 @@ from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.control import dispatcher as dispatching
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
 from flowyarn_engine.jobmanager.jobmaster import job_slots
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import ExclusionSettings
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -28,6 +29,7 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 from flowyarn_engine.rpc.timers import Timers
 from tests.sim.coordinators import Coordinators
 from tests.sim.framework import Framework
+from tests.sim.host_faults import HostFault
 from tests.sim.storage import Storage
 from tests.sim.task_manager import DEPOSED, EPOCH, Task, TaskManager
 from tests.sim.workload import Job, random_jobs
@@ -42,6 +44,8 @@ SETTINGS = cp.Settings(
     heartbeat_timeout_ms=5_000,
     slot_request_timeout_ms=20_000,
 )
+#: The window is shorter than the time to notice a partition, which the JobManager must add.
+EXCLUSIONS = ExclusionSettings(window_ms=4_000, timeout_ms=40_000, hosts_max=2)
 
 
 class Connection:
@@ -145,6 +149,9 @@ class World:
         self.storages = {
             job.id: Storage(self, job) for job in self.jobs.values() if job.checkpoints is not None
         }
+        self.host_fault = HostFault(self)
+        #: The jobs in which a data connection between two live tasks has broken.
+        self.disconnected_jobs: set[str] = set()
         self.properties = Properties(self)
         self.slot_properties = SlotProperties(self)
         self.checkpoint_properties = CheckpointProperties(self)
@@ -163,6 +170,7 @@ class World:
             epoch,
             lambda graph: self.jobs[graph.job_id].strategy(self.rng),
             lambda graph: self.jobs[graph.job_id].checkpoints,
+            lambda graph: EXCLUSIONS,
         )
 
     # ---------------------------------------------------------------- time
@@ -214,19 +222,24 @@ class World:
         """Start a standalone TaskManager, unless the simulation has a resource framework."""
         slots = self.rng.randrange(1, 5)
         if self.framework is None:
-            self.managers.append(TaskManager(self, f"tm{len(self.managers)}", slots))
+            self.start_standalone(slots)
 
     def resupply(self) -> None:
         """Add a TaskManager for jobs that have run, which may otherwise wait indefinitely."""
         masters = [master for master in self.plane.dispatcher.jobs() if master.has_run]
         slots = sum(self.plane.resources.pending_slots(master.job_id) for master in masters)
         if slots and self.framework is None:
-            self.managers.append(TaskManager(self, f"tm{len(self.managers)}", slots))
+            self.start_standalone(slots)
 
-    def start_worker(self, name: str) -> TaskManager:
+    def start_standalone(self, slots: int, host: str = "") -> None:
+        """Start a standalone TaskManager, by default on a host of its own."""
+        name = f"tm{len(self.managers)}"
+        self.managers.append(TaskManager(self, name, slots, host or f"host-{name}"))
+
+    def start_worker(self, name: str, host: str) -> TaskManager:
         """Start a TaskManager on behalf of the resource framework."""
         assert self.framework is not None
-        manager = TaskManager(self, name, self.framework.settings.slots)
+        manager = TaskManager(self, name, self.framework.settings.slots, host)
         self.managers.append(manager)
         return manager
 
@@ -375,7 +388,17 @@ class World:
             task.state = pb.FAILED
         for peer in self.consumers(task) + self.producers_of(task):
             if peer.alive:
-                self.later(self.rng.randrange(1, 200), peer.lost_peer)
+                self.later(self.peer_delay_ms(), peer.lost_peer, task)
+
+    def peer_delay_ms(self) -> int:
+        """Return the time until a task notices that its peer has ended."""
+        return self.rng.randrange(1, 200)
+
+    def break_data_connection(self, task: Task, peer: Task) -> None:
+        """Fail `task` because it has noticed that its connection to a live peer is broken."""
+        if task.alive and peer.alive:
+            self.disconnected_jobs.add(task.job.id)
+            task.lost_peer(peer, "is unreachable")
 
     # ------------------------------------------------------------------ the JobManager's I/O layer
 

@@ -103,6 +103,8 @@ class TaskCheckpoints:
                 world.later(world.rng.randrange(50), consumer.checkpoints.barrier, barrier)
         faulty = world.faulty()
         fate = world.rng.random() if faulty else 1.0
+        if world.host_fault.affects("checkpoints", task.slot.manager.host):
+            fate = 0.03
         if fate < 0.02:
             return  # The checkpoint is never acknowledged.
         if fate < 0.04:

@@ -108,6 +108,7 @@ class Task:
         rng = world.rng
         if world.faulty() and rng.random() < self.job.failure_rate:
             world.later(rng.randrange(1, 3_000), self.fail)
+        world.host_fault.task_started(self)
         self.resume()
         world.later(rng.randrange(1, 2_000), self.send_events)
 
@@ -134,9 +135,14 @@ class Task:
             text = f"user error {self.id}"
             self.enter(pb.FAILED, pb.Failure(error_class="ValueError", message=text, traceback="T"))
 
-    def lost_peer(self) -> None:
-        message = f"peer of {self.id} is gone"
-        self.enter(pb.FAILED, pb.Failure(error_class="ClusterError", message=message))
+    def lost_peer(self, peer: Task, problem: str = "is gone") -> None:
+        """Fail because the data connection to `peer` has ended."""
+        reason = pb.Failure(
+            error_class="ClusterError",
+            message=f"peer of {self.id} {problem}",
+            peer=peer.slot.manager.name,
+        )
+        self.enter(pb.FAILED, reason)
 
     def cancel(self) -> None:
         if self.cancelled or self.hangs or not self.alive:
@@ -267,10 +273,12 @@ class Slot:
 class TaskManager:
     """A TaskManager process that drives the state machine, like `taskmanager.task_executor`."""
 
-    def __init__(self, world: World, name: str, slots: int) -> None:
+    def __init__(self, world: World, name: str, slots: int, host: str) -> None:
         self.world = world
+        self.host = host
+        self.slot_count = slots
         self.name = name
-        info = pb.TaskManagerInfo(resource_id=name, host=f"host-{name}", slots=slots)
+        info = pb.TaskManagerInfo(resource_id=name, host=host, slots=slots)
         self.core = core.TaskSlotTable(info, GRACE_MS)
         self.timers = Timers(
             lambda key: self.post(core.TimerFired(key, world.now)), world.call_later
@@ -331,6 +339,7 @@ class TaskManager:
                 )
                 self.slots[slot.allocation_id] = slot
                 fails = world.faulty() and world.rng.random() < 0.02
+                fails |= world.host_fault.affects("slots", self.host)
                 step = slot.cannot_start if fails else slot.ready
                 world.later(world.rng.randrange(1, 200), step)
             case core.ToProcess():

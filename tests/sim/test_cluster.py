@@ -6,6 +6,7 @@ import os
 
 import pytest
 
+from tests.sim.bad_hosts import BadHostWorld, RelocationWorld
 from tests.sim.failover import FailoverWorld
 from tests.sim.simulation import World
 
@@ -25,6 +26,16 @@ def test_jobs_end_for_expected_reason_under_random_faults(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_jobs_survive_job_manager_failover(seed: int) -> None:
     FailoverWorld(seed).run()
+
+
+@pytest.mark.parametrize("seed", range(SEEDS // 4))
+@pytest.mark.parametrize("kind", [BadHostWorld, RelocationWorld])
+def test_jobs_cope_with_bad_hosts_and_broken_connections(kind: type[World], seed: int) -> None:
+    try:
+        kind(seed).run()
+    except AssertionError:
+        print(f"\nreplay: python -m tests.sim.replay {kind.__name__}:{seed}")
+        raise
 
 
 def test_simulation_is_deterministic_for_same_seed() -> None:

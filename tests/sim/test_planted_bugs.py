@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from tests.sim.bad_hosts import RelocationWorld
 from tests.sim.checkpoint_bugs import CHECKPOINT_BUGS
+from tests.sim.host_bugs import HOST_BUGS
 from tests.sim.planted_bugs import PLANTED_BUGS
+from tests.sim.properties import Violation
 from tests.sim.simulation import World
 
 SEEDS = 600
@@ -24,6 +27,17 @@ def test_simulation_detects_each_deliberately_injected_bug(
         except (AssertionError, KeyError, ValueError):
             return
     pytest.fail(f"{bug} was not found in {SEEDS} seeds")
+
+
+@pytest.mark.parametrize("bug", HOST_BUGS)
+@pytest.mark.extended
+def test_simulation_of_bad_hosts_detects_each_deliberately_injected_bug(
+    bug: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(*HOST_BUGS[bug])
+    with pytest.raises(Violation):
+        for seed in range(SEEDS):
+            RelocationWorld(seed).run()
 
 
 def test_at_least_twenty_bugs_are_defined_for_injection() -> None:

@@ -25,6 +25,7 @@ from flowyarn_engine.jobmanager.jobmaster.scheduler import required_slots
 
 PARTITIONERS = (graph_pb.FORWARD, graph_pb.RESCALE, graph_pb.HASH, graph_pb.REBALANCE)
 SINK_KIND = "SinkSpec"
+FIXED_DELAY_MS = 300
 #: The kinds of non-source operators.
 KINDS = (COLLECT_KIND, SINK_KIND, SINK_KIND, "MapSpec")
 
@@ -66,7 +67,7 @@ class Job:
             return NoRestart()
         if self.strategy_name == "fixed":
             assert self.restarts_max is not None
-            return FixedDelay(self.restarts_max, 300)
+            return FixedDelay(self.restarts_max, FIXED_DELAY_MS)
         if self.strategy_name == "rate":
             return FailureRate(2, 5_000, 200)
         return ExponentialDelay(rng, 100, 2_000)

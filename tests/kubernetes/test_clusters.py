@@ -70,6 +70,38 @@ def test_session_cluster_that_ran_jobs_leaves_no_kubernetes_resources_after_dele
     await_condition(lambda: not kubernetes.left())
 
 
+def test_job_that_excludes_the_only_node_keeps_running_there(kubernetes: Kubernetes) -> None:
+    def node_affinities(phase: str) -> list[str]:
+        labels = f"app={kubernetes.cluster_id},component=taskmanager"
+        pods = json.loads(kubectl("get", "pods", "-l", labels, "-o", "json"))["items"]
+        specs = [pod["spec"] for pod in pods if pod["status"]["phase"] == phase]
+        return [rule for spec in specs for rule in spec.get("affinity", {}).get("nodeAffinity", ())]
+
+    broken, out = kubernetes.shared / "broken", kubernetes.shared / "out"
+    broken.touch()
+    work = f"assert not __import__('os').path.exists({str(broken)!r})"
+    path = program(kubernetes.shared, work, out=str(out))
+    assert kubernetes.session().returncode == 0
+    strategy = [
+        "-Drestart-strategy.type=fixed-delay",
+        "-Drestart-strategy.fixed-delay.attempts=999",
+    ]
+    job = re.findall(r"JobID (\w+)", kubernetes.flow("run", "-d", *strategy, path).stdout)[0]
+    required = ["requiredDuringSchedulingIgnoredDuringExecution"]
+    await_condition(lambda: node_affinities("Pending") == required, pause_s=0.5)
+    assert "Host node1 is excluded" in kubernetes.flow("info", job).stdout
+
+    # The pod that waits for another node must not prevent the replacement of a lost pod.
+    [task_manager] = kubernetes.pods("taskmanager", ready=True)
+    kubectl("delete", "pod", task_manager)
+    preferred = ["preferredDuringSchedulingIgnoredDuringExecution"]
+    await_condition(lambda: node_affinities("Running") == preferred, pause_s=0.5)
+    broken.unlink()
+    await_condition(lambda: "FINISHED" in kubernetes.flow("list", "-a").stdout, pause_s=0.5)
+    assert written(out) == list(range(100))
+    await_condition(lambda: not node_affinities("Pending"), pause_s=0.5)
+
+
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_no_records_are_lost_when_pods_are_deleted(kubernetes: Kubernetes, replicas: int) -> None:
     count = 4000

@@ -499,6 +499,18 @@ def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
         browser.find(".notice code", "flow logs")
 
 
+def test_missing_slots_are_shown_on_overview_and_job_page(browser: Browser) -> None:
+    with served(with_an_error_that_comes_again) as port:
+        for page, selector in (
+            ("", "td.name .wrong"),
+            (f"#/jobs/{'1' * 32}/checkpoints", ".notice"),
+        ):
+            browser.open(f"http://localhost:{port}/{page}")
+            browser.find(selector, "Waiting for slots since ")
+            browser.find(selector, ": asked for 1 slot, 0 free")
+            browser.find(f"{selector} time")
+
+
 def with_a_past(manager: JobManager) -> Any:
     """Create an app with a job that has 30 minutes of metrics and several past failures."""
     plane, now_ms = manager._plane, manager.now_ms()

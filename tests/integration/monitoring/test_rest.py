@@ -166,7 +166,7 @@ JOB = {
         "status-counts": COUNTS,
         "plan": PLAN,
         # flowyarn extensions
-        "waiting-since": int,
+        **{"waiting-since": int, "excluded-hosts": []},
         **{"waiting": str, "restarts": int, "diagnosis": [], "has-statements": bool},
     },
     "/jobs/{job}/plan": {"plan": PLAN},

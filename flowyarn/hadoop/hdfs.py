@@ -44,6 +44,13 @@ _RETRY_TIMEOUT_S = 4
 #: of hdfs-native, which grows to minutes.
 _PAUSE_MS = 1000
 
+#: The environment variable with the time after which a connection to a silent DataNode is closed,
+#: in seconds. A cluster's processes set it to `heartbeat.timeout`.
+DATA_NODE_TIMEOUT_VARIABLE = "FLOW_HDFS_DATA_NODE_TIMEOUT_S"
+_DATA_NODE_TIMEOUT_S = 60
+#: The defaults of `dfs.datanode.address` in Hadoop 3 and Hadoop 2.
+_DATA_NODE_ADDRESSES = ("0.0.0.0:9866", "0.0.0.0:50010")
+
 #: The minimum time to wait for HDFS to leave safe mode, in seconds. Safe mode lasts about 30
 #: seconds after startup.
 SAFE_MODE_TIMEOUT_S = 60
@@ -120,6 +127,10 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     tries = retry_timeout_s() * 1000 // _PAUSE_MS
     site, has_includes = _read_site()
     detect_dead_connections([f"{host}:{port}", *name_nodes(site)])
+    detect_dead_connections(
+        [site["dfs.datanode.address"]] if "dfs.datanode.address" in site else _DATA_NODE_ADDRESSES,
+        float(os.environ.get(DATA_NODE_TIMEOUT_VARIABLE, _DATA_NODE_TIMEOUT_S)),
+    )
     settings = {
         # hdfs-native reads the files itself, but does not resolve `xi:include`.
         **(site if has_includes else {}),

@@ -7,7 +7,8 @@ libraries reconnect and retry after a connection error, but neither exposes its 
 
 A thread therefore finds these sockets by the server's port, and makes the kernel close them when
 the peer stops acknowledging packets. A server that is only slow is unaffected, because its kernel
-still acknowledges them.
+still acknowledges them. The exception is a server that reads nothing while the client has more to
+send, so connections for bulk data need a longer timeout.
 """
 
 from __future__ import annotations
@@ -32,19 +33,21 @@ _WEB_PORTS: Final = frozenset({80, 443})
 #: Unlike `getpeername`, this option also works while a socket is connecting.
 _SO_PEERNAME: Final = 28
 
-_ports: set[int] = set()
+_timeouts_s_by_port: dict[int, float] = {}
 
 
-def detect_dead_connections(addresses: Iterable[str]) -> None:
-    """Apply `TIMEOUT_S` to this process's current and future connections to some servers.
+def detect_dead_connections(addresses: Iterable[str], timeout_s: float | None = None) -> None:
+    """Apply a timeout to this process's current and future connections to some servers.
 
     Args:
         addresses: The servers as "host:port". Only the ports are compared, which also covers the
             other servers of a cluster. Addresses without a port are ignored.
+        timeout_s: The time without an acknowledgment, in seconds. The default is `TIMEOUT_S`.
     """
     ports = (address.strip().rpartition(":")[2] for address in addresses)
-    _ports.update({int(port) for port in ports if port.isdecimal()} - _WEB_PORTS)
-    if _ports and sys.platform == "linux":
+    numbers = {int(port) for port in ports if port.isdecimal()} - _WEB_PORTS
+    _timeouts_s_by_port.update(dict.fromkeys(numbers, timeout_s or TIMEOUT_S))
+    if numbers and sys.platform == "linux":
         _start_thread(os.getpid())
 
 
@@ -63,8 +66,8 @@ def _scan() -> None:
         time.sleep(_SCAN_INTERVAL_S)
         with suppress(OSError):  # for example, the process has run out of descriptors
             for descriptor in map(int, os.listdir("/proc/self/fd")):
-                if _peer_port(libc, descriptor) in _ports:
-                    _set_timeout(libc, descriptor)
+                if (port := _peer_port(libc, descriptor)) in _timeouts_s_by_port:
+                    _set_timeout(libc, descriptor, _timeouts_s_by_port[port])
 
 
 def _peer_port(libc: ctypes.CDLL, descriptor: int) -> int | None:
@@ -75,11 +78,11 @@ def _peer_port(libc: ctypes.CDLL, descriptor: int) -> int | None:
     return int.from_bytes(address[2:], "big")
 
 
-def _set_timeout(libc: ctypes.CDLL, descriptor: int) -> None:
+def _set_timeout(libc: ctypes.CDLL, descriptor: int, timeout_s: float) -> None:
     if any(_get_option(libc, descriptor, socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)):
         return  # setting the options again would restart the keepalive timer
     for level, option, value in (
-        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TIMEOUT_S * 1000),
+        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(int(timeout_s * 1000), 2**31 - 1)),
         (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TIMEOUT_S // 2),
         (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
         (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),

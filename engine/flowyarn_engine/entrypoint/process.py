@@ -24,6 +24,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.config.file import LOGGING_FILE, find_config_dir, load_configuration
 from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn.hadoop.hdfs import DATA_NODE_TIMEOUT_VARIABLE
 from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.user import user_name
 from flowyarn_engine.taskmanager.diagnostics import log_handlers
@@ -75,6 +76,8 @@ def run_process(
             os.environ[FILE_VARIABLE] = str(path)
             os.environ[LEVEL_VARIABLE] = logging.getLevelName(logging.getLogger().level)
             _share_rotation(path, configuration.get(options.LOG_MAX))
+        timeout_s = configuration.get(options.HEARTBEAT_TIMEOUT).to_seconds()
+        os.environ[DATA_NODE_TIMEOUT_VARIABLE] = str(timeout_s)
         _log_in_to_kerberos(configuration)
         asyncio.run(_run(configuration, main, end_s))
     except FlowyarnError as error:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import os
 import re
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -129,7 +130,7 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     detect_dead_connections([f"{host}:{port}", *name_nodes(site)])
     detect_dead_connections(
         [site["dfs.datanode.address"]] if "dfs.datanode.address" in site else _DATA_NODE_ADDRESSES,
-        float(os.environ.get(DATA_NODE_TIMEOUT_VARIABLE, _DATA_NODE_TIMEOUT_S)),
+        _data_node_timeout_s(),
     )
     settings = {
         # hdfs-native reads the files itself, but does not resolve `xi:include`.
@@ -155,6 +156,10 @@ def _read_site() -> tuple[dict[str, str], bool]:
 def retry_timeout_s() -> int:
     """Return the time that an operation waits for an active NameNode, in seconds."""
     return int(os.environ.get(RETRY_TIMEOUT_VARIABLE, _RETRY_TIMEOUT_S))
+
+
+def _data_node_timeout_s() -> float:
+    return float(os.environ.get(DATA_NODE_TIMEOUT_VARIABLE, _DATA_NODE_TIMEOUT_S))
 
 
 def retry_once(request: Callable[[], T]) -> T:
@@ -349,11 +354,45 @@ class _OpenFile:
     def __init__(self, inner: Any, path: str) -> None:
         self._inner = inner
         self._path = path
+        self._timeout: ClusterUnreachableError | None = None
+
+    def hsync(self) -> None:
+        """Persist the written data.
+
+        hdfs-native can block indefinitely if the connection to a DataNode breaks during this call.
+        The call therefore runs in a thread, which is abandoned after a timeout. That thread still
+        owns the file, so all later calls raise the same error.
+        """
+        if self._timeout is not None:
+            raise self._timeout
+        errors: list[Exception] = []
+
+        def run() -> None:
+            try:
+                self._inner.hsync()
+            except Exception as error:  # raised again in the caller
+                errors.append(error)
+
+        thread = threading.Thread(target=run, name="hdfs-hsync", daemon=True)
+        thread.start()
+        timeout_s = _data_node_timeout_s()
+        thread.join(timeout_s)
+        if thread.is_alive():
+            self._timeout = ClusterUnreachableError(
+                f"HDFS did not confirm the data written to {self._path} within {timeout_s:g} s",
+                hint="check the DataNodes and the network to them; raise heartbeat.timeout to "
+                "wait longer",
+            )
+            raise self._timeout
+        if errors:
+            raise translated(errors[0], self._path) from errors[0]
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._inner, name)
 
         def call(*args: Any) -> Any:
+            if self._timeout is not None:
+                raise self._timeout
             try:
                 return method(*args)
             except (RuntimeError, OSError) as error:

@@ -41,13 +41,16 @@ def job() -> Iterator[Job]:
             yield job
 
 
-def test_evicted_connections_to_the_data_node_are_replaced(job: Job) -> None:
+@pytest.mark.parametrize("fault", ["drop_connections", "reset"])
+def test_broken_connection_to_the_data_node_does_not_block_the_sink(job: Job, fault: str) -> None:
     network = job.cluster.network
     worker, data_node = network["tm1"], network["datanode1"]
-    # The delay keeps each connection open for long enough to be found.
+    # The delay keeps each connection open for several seconds.
     with hosts.delay(worker, data_node, delay_s=1):
         await_condition(lambda: worker.connections_to(data_node))
-        hosts.drop_connections(*worker.connections_to(data_node))
+        time.sleep(3)  # the pipeline is set up, and the sink waits for an acknowledgment
+        await_condition(lambda: worker.connections_to(data_node))
+        getattr(hosts, fault)(*worker.connections_to(data_node))
     assert job.output.progress() < RECOVERY_S
     assert job.output.problems() == []
 

@@ -82,7 +82,9 @@ class YarnNetworkTrial(NetworkTrial):
         is_crash, self._next_loss_is_crash = self._next_loss_is_crash, not self._next_loss_is_crash
         if is_crash:
             node.crash()
-            link, duration_s = Link(_MASTER_NODE, node, others), self.chance.uniform(1, _NOTICED_S)
+            link = Link(_MASTER_NODE, node, others)
+            # YARN then notices the crash at most one expiry interval after the reboot.
+            duration_s = self.chance.uniform(_NOTICED_S - EXPIRY_S, _NOTICED_S)
             reboot = partial(self._reboot, node)
             return Injected("crash", link, node.name, duration_s, reboot, allowance_s=EXPIRY_S)
         details = f"{node} and all other hosts"

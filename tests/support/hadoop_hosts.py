@@ -312,13 +312,13 @@ def _await_daemons(hosts: Iterable[Host], is_ready: Callable[[], object]) -> Non
     await_condition(check, START_TIMEOUT_S, pause_s=0.5)
 
 
-def _request(network: Network, url: str, put: object = None) -> Any:
-    """Send a GET request, or a PUT request with the body `put`, and return the parsed response."""
+def _request(network: Network, url: str, body: object = None) -> Any:
+    """Send a GET request, or a PUT request if there is a body, and return the parsed response."""
     request = urllib.request.Request(
         url,
-        None if put is None else json.dumps(put).encode(),
+        None if body is None else json.dumps(body).encode(),
         {"Content-Type": "application/json", "Accept": "application/json"},
-        method="GET" if put is None else "PUT",
+        method="GET" if body is None else "PUT",
     )
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with network.switch.entered(), opener.open(request, timeout=DEADLINE_S) as response:

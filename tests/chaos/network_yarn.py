@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -75,6 +76,12 @@ class YarnNetworkTrial(NetworkTrial):
             fault = replace(fault, duration_s=_NOTICED_S, end=self.network.heal, is_permanent=False)
         # YARN cannot distinguish such a fault from the loss of the node.
         return replace(fault, allowance_s=EXPIRY_S) if fault.link.host is master else fault
+
+    def _await_calm(self, outputs: Sequence[Output], fault: Injected, timeout_s: float) -> bool:
+        if fault.link.target == _RESOURCE_MANAGER:
+            # The node can expire after the fault has ended. That stall belongs to this fault.
+            time.sleep(max(0, _NOTICED_S - fault.duration_s))
+        return super()._await_calm(outputs, fault, timeout_s)
 
     def _lose(self, node: Host) -> Injected:
         """Crash the ApplicationMaster's node, or cut it off until another attempt has started."""

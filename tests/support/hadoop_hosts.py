@@ -1,8 +1,8 @@
 """Real HDFS, YARN and Kafka on the hosts of a `Network`.
 
 Each class adds its own hosts to the network and starts its daemons. The daemons use their default
-settings, except for sizes and YARN's expiry interval. They run as root, which is safe because only
-the hosts of their network can reach them.
+settings, except for sizes and YARN's expiry and retry intervals. They run as root, which is safe
+because only the hosts of their network can reach them.
 
 Example:
     with Network() as network:
@@ -123,6 +123,8 @@ class Yarn:
                 [str(hdfs.conf_dir), *(f"{directory}/*" for directory in _jars())]
             ),
             "yarn.nm.liveness-monitor.expiry-interval-ms": EXPIRY_S * 1000,
+            # With the default of 30 s, one connection reset would make a node expire.
+            "yarn.resourcemanager.connect.retry-interval.ms": 1000,
             "yarn.resourcemanager.scheduler.monitor.enable": str(len(queues) > 1).lower(),
             **yarn_site,
         }
@@ -130,7 +132,6 @@ class Yarn:
         write_directory(hdfs.conf_dir, files)
         self.start(self.resource_manager)
         self._install_client()
-        # A NodeManager that cannot register waits 30 s before it tries again.
         _await_daemons([self.resource_manager], lambda: self.get("info"))
         for node in self.nodes:
             self.start(node)

@@ -41,10 +41,10 @@ def late_acknowledgements_are_accepted(
 
 @plant(CheckpointCoordinator, "_failed")
 def checkpoint_id_is_reused(
-    original: Any, self: CheckpointCoordinator, pending: Any, *rest: Any
+    original: Any, self: CheckpointCoordinator, pending: Any, *rest: Any, **more: Any
 ) -> None:
     self._next_id = pending.checkpoint_id
-    original(self, pending, *rest)
+    original(self, pending, *rest, **more)
 
 
 @plant(CheckpointCoordinator, "_acknowledged")

@@ -14,7 +14,7 @@ import traceback
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeGuard
 
 from flowyarn_engine.rpc import control_pb2 as pb
 
@@ -114,7 +114,7 @@ def _directories(chain: list[BaseException]) -> Iterator[str]:
     yield from files  # a file system with a quota does not appear full
 
 
-def _is_path(value: object) -> bool:
+def _is_path(value: object) -> TypeGuard[str | os.PathLike[str]]:
     return isinstance(value, str | os.PathLike)
 
 
@@ -124,7 +124,7 @@ def _is_written(file: io.IOBase) -> bool:
     return False
 
 
-def _directory_of(path: str) -> str:
+def _directory_of(path: str | os.PathLike[str]) -> str:
     path = os.path.abspath(path)
     return path if os.path.isdir(path) else os.path.dirname(path)
 

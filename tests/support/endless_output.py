@@ -196,7 +196,7 @@ class Output:
 
     def _problems_up_to(self, newest: dict[tuple[int, int], int]) -> list[str]:
         with self._lock:
-            findings = {
+            findings: dict[str, list[Any]] = {
                 "duplicated": [record for record, n in self._occurrences.items() if n > 1],
                 "lost": [
                     (source, number)

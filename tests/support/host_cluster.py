@@ -105,10 +105,10 @@ class HostCluster:
 
     def start(self, host: Host, options: Mapping[str, object] | None = None) -> None:
         """Start the JobManager or TaskManager of a host, without waiting for it."""
-        own: dict[str, object] = {}
+        addresses: dict[str, object] = {}
         if host in self.job_managers:
-            own["jobmanager.rpc.address"] = host.name
-        self._configure(host, {**own, **(options or {})})
+            addresses["jobmanager.rpc.address"] = host.name
+        self._configure(host, {**addresses, **(options or {})})
         module = "job_manager" if host in self.job_managers else "task_manager"
         command = ["python", "-m", f"flowyarn_engine.entrypoint.{module}"]
         host.start([*command, "--configDir", host.environ["FLOW_CONF_DIR"]], "flowyarn.log")

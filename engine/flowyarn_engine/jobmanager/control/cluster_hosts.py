@@ -19,10 +19,10 @@ class ResourceView:
         # A partition is noticed after the timeout. The tasks' cancellation can take another one.
         self.detection_ms = 2 * heartbeat_timeout_ms
 
-    def count(self, known: Collection[str]) -> int | None:
-        """Return the number of hosts, including those in `known`, or None if it is unknown."""
-        hosts = {manager.info.host for manager in self._resources.task_managers.values()}
-        seen = len(hosts.union(known))
+    def count(self, hosts: Collection[str]) -> int | None:
+        """Return the number of hosts, including `hosts`, or None if it is unknown."""
+        registered = {manager.info.host for manager in self._resources.task_managers.values()}
+        seen = len(registered.union(hosts))
         if self._workers is None:
             return seen
         nodes = self._workers.nodes

@@ -47,8 +47,8 @@ class ClusterHosts(Protocol):
         """The time that the cluster can take to notice a partition."""
         ...
 
-    def count(self, known: Collection[str]) -> int | None:
-        """Return the number of hosts, including those in `known`, or None if it is unknown."""
+    def count(self, hosts: Collection[str]) -> int | None:
+        """Return the number of hosts, including `hosts`, or None if it is unknown."""
         ...
 
     def free_slots(self, job_id: str, avoided: Collection[str]) -> int:

@@ -474,10 +474,11 @@ class ResourceManager:
         Each TaskManager is filled before the next, because colocated slots exchange records more
         cheaply. The hosts that the job avoids come last, after those that other jobs avoid.
         """
-        own = self._avoided[job_id].hosts if job_id in self._avoided else frozenset()
+        avoided = self._avoided[job_id].hosts if job_id in self._avoided else frozenset()
         suspect = {host for job in self._avoided.values() for host in job.hosts}
         for manager in sorted(
-            self.task_managers.values(), key=lambda m: (m.info.host in own, m.info.host in suspect)
+            self.task_managers.values(),
+            key=lambda m: (m.info.host in avoided, m.info.host in suspect),
         ):
             yield from repeat(manager, manager.free)
 

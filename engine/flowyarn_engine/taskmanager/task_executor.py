@@ -24,6 +24,7 @@ from flowyarn.native.compiled import warn_if_missing
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
+from flowyarn_engine.rpc.full_disk import explain_full_disk, full_directories
 from flowyarn_engine.rpc.link import JobManagerLink
 from flowyarn_engine.rpc.routes import DataHosts
 from flowyarn_engine.rpc.timers import Timers
@@ -31,7 +32,6 @@ from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
 from flowyarn_engine.taskmanager.diagnostics import watchdog
 from flowyarn_engine.taskmanager.diagnostics.log_files import handle_log_request
-from flowyarn_engine.taskmanager.failures.full_disk import explain_full_disk, full_directories
 from flowyarn_engine.taskmanager.process.process_memory import SlotsMemory, resident_bytes
 from flowyarn_engine.taskmanager.process.slot_launcher import SlotHandle, SlotLauncher
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings

@@ -56,8 +56,7 @@ from flowyarn_engine.jobmanager.storage.failed_call_store import store_with_chec
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import failure
-from flowyarn_engine.taskmanager.failures.error_report import failure_of
-from flowyarn_engine.taskmanager.failures.full_disk import explain_full_disk
+from flowyarn_engine.rpc.full_disk import explain_full_disk
 
 logger = logging.getLogger(__name__)
 
@@ -188,11 +187,7 @@ class JobStorage:
                 return
 
     def _reject(self, action: OpenStorage, error: FlowyarnError) -> None:
-        reason = failure(
-            type(error).__name__, error.message, detail=error.detail or "", hint=error.hint or ""
-        )
-        explain_full_disk(reason, error)
-        self._respond(StorageRejected(action.run, reason))
+        self._respond(StorageRejected(action.run, _failure_of(error)))
 
     def _begin(self, action: OpenStorage) -> StorageOpened:
         settings = self._settings
@@ -256,7 +251,7 @@ class JobStorage:
             if action.savepoint and action.savepoint.directory:
                 _savepoint_directory(action.savepoint.directory).make(self._settings.mode)
         except FlowyarnError as error:
-            cause = failure_of(error)
+            cause = _failure_of(error)
             self._respond(
                 Declined(action.checkpoint_id, _reason(cause), self._now_ms(), cause=cause)
             )
@@ -271,7 +266,7 @@ class JobStorage:
             self._opened.publish(checkpoint_id, metadata.write(action.metadata))
             complete = True
         except FlowyarnError as error:
-            cause = failure_of(error)
+            cause = _failure_of(error)
             complete = self._settled(checkpoint_id)
         if complete:
             self._respond(Published(checkpoint_id, self._now_ms()))
@@ -368,3 +363,11 @@ def _reason(cause: pb.Failure) -> str:
     return "\n".join(
         filter(None, (cause.message, cause.detail, cause.hint and f"Hint: {cause.hint}"))
     )
+
+
+def _failure_of(error: FlowyarnError) -> pb.Failure:
+    cause = failure(
+        type(error).__name__, error.message, detail=error.detail or "", hint=error.hint or ""
+    )
+    explain_full_disk(cause, error)
+    return cause

@@ -19,7 +19,7 @@ import flowyarn_engine
 from flowyarn.errors import DataConnectionError, FlowyarnError, StateError, TaskCancelled
 from flowyarn.system.text import short
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.failures.full_disk import explain_full_disk
+from flowyarn_engine.rpc.full_disk import explain_full_disk
 
 #: Longer error strings are truncated so that they fit in a message and remain readable.
 TEXT_MAX: Final = 64 * 1024

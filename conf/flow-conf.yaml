@@ -15,7 +15,7 @@ jobmanager.bind-host: 127.0.0.1
 taskmanager.bind-host: 127.0.0.1
 
 # Host at which other TaskManagers reach this TaskManager. The default is the IP address with which
-# it reaches the JobManager.
+# this TaskManager reaches the JobManager.
 # taskmanager.host: worker-1
 
 # Directory in which the JobManager stores its jobs, so that the next JobManager can recover them.

@@ -776,15 +776,16 @@ JOBMANAGER_BIND_HOST: ConfigOption[str] = _option(
 )
 HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
     "heartbeat.interval", _DURATION, _s(10),
-    description="Interval between heartbeats of the JobManager and the TaskManagers. If it is not "
-    "set, it is at most a fifth of `heartbeat.timeout`.",
+    description="Interval between heartbeats of the JobManager and the TaskManagers. The default "
+    "is reduced to a fifth of `heartbeat.timeout` if that is shorter.",
 )
 HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
     "heartbeat.timeout", _DURATION, _s(50),
     description="Time without a heartbeat after which a JobManager or TaskManager is considered "
     "dead, and time without an answer from the other host after which a data connection fails. "
-    "The JobManager's value applies to the whole cluster. A crashed process is detected "
-    "immediately because its connection closes.",
+    "TaskManagers use the JobManager's value for both. A crashed process is detected immediately "
+    "because its connection closes. Each process also applies its own value to connections to "
+    "HDFS DataNodes. On YARN, a JobManager that hangs for this long is replaced.",
 )
 ATTEMPTS_HISTORY: ConfigOption[int] = _option(
     "jobmanager.execution.attempts-history-size", _INTEGER, 16,
@@ -863,7 +864,7 @@ TASK_SLOTS: ConfigOption[int] = _option(
 TASKMANAGER_HOST: ConfigOption[str | None] = _option(
     "taskmanager.host", _STRING, None,
     description="Host that other TaskManagers use to connect to this TaskManager. By default, "
-    "`taskmanager.network.bind-policy` selects it.",
+    "`taskmanager.network.bind-policy` selects it. Ignored on YARN and Kubernetes.",
 )
 TASKMANAGER_BIND_POLICY: ConfigOption[str] = _option(
     "taskmanager.network.bind-policy", _STRING, "ip", choices=("ip", "name"),
@@ -1309,9 +1310,9 @@ YARN_DEPLOYMENT_TIMEOUT: ConfigOption[Duration] = _option(
 )
 YARN_QUEUE_CHECK: ConfigOption[bool] = _option(
     "yarn.queue-check.enabled", _BOOLEAN, True,
-    description="Whether a new application or job fails immediately if it exceeds the maximum "
-    "capacity or the user limit of its YARN queue. Disable it if the cluster adds nodes on demand "
-    "and the queue is limited to a share of the cluster.",
+    description="Whether a new application or job fails without waiting for a timeout if it "
+    "exceeds the maximum capacity or the user limit of its YARN queue. Disable the check if the "
+    "cluster adds nodes on demand and the queue is limited to a share of the cluster.",
 )
 YARN_HDFS_RETRY_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.hdfs.failover-timeout", _DURATION, _min(3),

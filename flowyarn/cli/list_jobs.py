@@ -134,7 +134,7 @@ def print_diagnosis(job: Mapping[str, Any]) -> None:
 
 
 def waiting_lines(job: Mapping[str, Any]) -> list[str]:
-    """Describe the slots that a job waits for and since when, if it is waiting."""
+    """Describe the slots that a job waits for and the start of the wait, if it is waiting."""
     if not job.get("waiting"):
         return []
     since_ms = job["waiting-since"]

@@ -1,6 +1,6 @@
 """Upper bounds on the containers that one application can ever hold in its YARN queue.
 
-A submission fails because of these bounds, so they are conservative. Nothing is concluded if a
+A submission fails because of these bounds, so they are conservative. No bound applies if a
 query fails, or if the cluster may grow in a way that YARN does not report.
 """
 
@@ -53,7 +53,7 @@ class QueueLimits:
     def task_managers_max(
         self, job_manager_mib: int, task_manager_mib: int
     ) -> tuple[int, str] | None:
-        """Return the most TaskManagers that fit with the JobManager and the reason, if limited."""
+        """Return the maximum number of TaskManagers and the reason, or None without a limit."""
         master_mib = _round_up(job_manager_mib, self.step_mib)
         worker_mib = _round_up(task_manager_mib, self.step_mib)
         bounds = []
@@ -96,7 +96,7 @@ def queue_limits(
         # With node labels, a queue has separate limits in each partition of the cluster.
         if any((get("/get-node-labels") or {}).values()):
             return None
-        # Read the metrics before and after the scheduler, so that all figures are for one size.
+        # Read the metrics before and after the scheduler to detect a change of the cluster's size.
         metrics = get("/metrics")["clusterMetrics"]
         scheduler = get("/scheduler")["scheduler"]["schedulerInfo"]
         total_mib = int(metrics["totalMB"])
@@ -126,7 +126,7 @@ def _capacity_limits(
     """Return the limits of a capacity scheduler's leaf queue. `step_mib` is 0 if unknown."""
 
     def memory_mib(percent_key: str, resource_key: str) -> float:
-        # The two figures differ for a queue with absolute resources. Hadoop 2 has only the first.
+        # The two values differ for a queue with absolute resources. Hadoop 2 has only the first.
         by_percent = total_mib * queue[percent_key] / 100
         return float(max(by_percent, queue.get(resource_key, {}).get("memory", 0)))
 

@@ -924,9 +924,11 @@ class Sink(RenamedAttributes, ABC):
 
         A writer on a host that was cut off from the JobManager can still write after `clean_up`.
         Override this method if such output blocks readers or other writers, as an open transaction
-        does. It is called for two-phase sinks after a restart, at intervals that grow from two
-        seconds to a minute. The calls run on their own thread, while writers and the committer are
-        running. An exception is logged and does not fail the job.
+        does. The default implementation does nothing.
+
+        After a restart, flowyarn calls this method of a two-phase sink repeatedly, at intervals
+        that grow from two seconds to a minute. The calls run on their own thread, concurrently with
+        the writers and the committer. An exception is logged and does not fail the job.
 
         Args:
             sink_id: The `SinkWriterContext.sink_id` of this sink.

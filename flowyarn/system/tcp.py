@@ -3,8 +3,8 @@
 The kernel sends the probes, and the peer's kernel answers them. A peer process that is busy, holds
 the GIL or has stopped reading therefore still counts as reachable.
 
-The decision is not left to `TCP_USER_TIMEOUT`. Linux also applies that timeout while a reachable
-peer keeps its receive window closed, and would disconnect a slow consumer.
+`TCP_USER_TIMEOUT` is not suitable for this detection. Linux also applies that timeout while a
+reachable peer keeps its receive window closed, and would disconnect a slow consumer.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class ProbedSocket(Protocol):
 
 
 def enable_probes(sock: socket.socket, timeout_s: float) -> None:
-    """Make the kernel probe an idle connection often enough to judge it within `timeout_s`."""
+    """Make the kernel probe an idle connection often enough to detect a loss in `timeout_s`."""
     # Shorter intervals are not better. While a host has no route, Linux drops a connection after 15
     # probes, whatever the timeout.
     interval_s = max(1, min(math.ceil(timeout_s / 10), PROBE_INTERVAL_MAX_S))
@@ -67,7 +67,7 @@ def enable_probes(sock: socket.socket, timeout_s: float) -> None:
 
 
 def seconds_to_timeout(sock: ProbedSocket, timeout_s: float) -> float:
-    """Return 0 if the peer's host has not answered for `timeout_s`, or else when to ask again.
+    """Return the seconds until the next check, or 0 if the peer was silent for `timeout_s`.
 
     The socket must be connected and have its probes enabled. On systems other than Linux, the
     result is never 0, and the kernel closes the connection when too many probes are unanswered.
@@ -77,8 +77,8 @@ def seconds_to_timeout(sock: ProbedSocket, timeout_s: float) -> float:
     info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)
     retransmissions, probes, since_data_ms, since_ack_ms = _INFO.unpack(info)
     left_s: float = timeout_s - min(since_data_ms, since_ack_ms) / 1000
-    # Silence alone proves nothing, because an older kernel probes a closed receive window only
-    # every two minutes. One unanswered packet may still be on its way.
+    # Silence alone is not enough, because an older kernel probes a closed receive window only
+    # every two minutes. One unanswered packet may still be in flight.
     if left_s <= 0 and max(retransmissions, probes) >= 2:
         return 0.0
     return max(left_s, _RECHECK_S)

@@ -1,4 +1,4 @@
-"""The oracle and the stall judge of `scripts/chaos --network` detect what they are meant to."""
+"""`scripts/chaos --network` detects inexact output and stalls that exceed their limit."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Simulations with bad hosts and broken data connections.
 
 `BadHostWorld` adds them to the random faults and jobs of `World`, whose invariants must still hold.
-`RelocationWorld` has one job and no other fault, so it can tell what the job ought to achieve.
+`RelocationWorld` has one job and no other fault, so it can check whether the job must move.
 """
 
 from __future__ import annotations

@@ -163,7 +163,7 @@ def _job_manager(configuration: Configuration) -> tuple[str, int]:
 
 
 class _Connector:
-    """Connects to the JobManager, and selects the hosts for data connections each time.
+    """Connects to the JobManager, and selects the hosts for data connections on every connect.
 
     The JobManager's name may not resolve yet when a TaskManager starts, and a new leader may be on
     another network.

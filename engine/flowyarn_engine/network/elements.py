@@ -153,7 +153,7 @@ class ResultPartition(Protocol):
     def check_connections(self) -> None:
         """Raise `DataConnectionError` if the connection to a consumer was lost.
 
-        The partition is not available from then on, so only a blocked task needs to check.
+        A lost connection makes the partition unavailable, so only a blocked task needs to check.
         """
         ...
 

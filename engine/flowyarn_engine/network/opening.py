@@ -47,8 +47,8 @@ class Dial:
         timeout_s: The length of an outage after which the attempt fails.
         io: The slot's I/O loop.
         on_connected: Called with the connected, non-blocking socket.
-        on_failed: Called with the operating system's error, or "" if no packet came back, and with
-            whether the attempt timed out.
+        on_failed: Called with the operating system's error message and whether the attempt timed
+            out. The message is "" if the peer's host did not answer.
 
     Attributes:
         local_address: The address of this end in the last attempt, or "" if it has none.
@@ -72,7 +72,7 @@ class Dial:
         self._closed = False
 
     def start(self) -> None:
-        """Make an attempt with a new socket."""
+        """Start a connection attempt with a new socket."""
         if self._closed:
             return
         try:
@@ -93,7 +93,7 @@ class Dial:
         self._io.call_later(wait_s * 1000, lambda: self._unanswered(sock))
 
     def close(self) -> None:
-        """Give up without calling back."""
+        """Abort the attempt without calling `on_connected` or `on_failed`."""
         self._closed = True
         self._drop_socket()
 

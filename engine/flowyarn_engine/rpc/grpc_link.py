@@ -461,8 +461,8 @@ async def connect(
 def _enable_probes(peer: str, registered: pb.Registered) -> None:
     """Make the connection to `peer` resume within seconds when a network outage ends.
 
-    gRPC has no option for the retransmission interval and does not expose its sockets. They are
-    found among the process's file descriptors by the peer's port, which ends the address `peer`.
+    gRPC has no option for the retransmission interval and does not expose its sockets. The socket
+    is found among the process's file descriptors by the port in `peer`.
     """
     port = peer.rpartition(":")[2]
     if peer.startswith("unix:") or not port.isdigit():

@@ -19,7 +19,7 @@ def max_pause_s(timeout_ms: int) -> float:
     """Return how long a process can stall before it may have been declared dead and replaced.
 
     This is half the timeout, because the last heartbeat may be an interval old when a stall begins.
-    A timeout of 0 stands for a process that nothing monitors.
+    A timeout of 0 means that the process is not monitored, and the result is then infinite.
     """
     return timeout_ms / 2000 or math.inf
 

@@ -1,9 +1,9 @@
 """Selection of the address that a TaskManager advertises to other TaskManagers.
 
 A host name often resolves only on its own machine, so a TaskManager advertises the IP address with
-which it reaches the JobManager, as in Flink. That address is useless if it is a loopback address.
-Such a TaskManager advertises `JOB_MANAGER_HOST`, and each peer substitutes the address at which it
-reaches the JobManager itself.
+which it reaches the JobManager, as in Flink. If that is a loopback address, the TaskManager
+advertises `JOB_MANAGER_HOST` instead. Each peer replaces this placeholder with the address at which
+the peer reaches the JobManager.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ CONNECT_S: Final = 10.0
 #: The timeout in seconds for a TCP connection to one server. kazoo would wait for the whole session
 #: timeout, so that the session would expire before it tried the next server.
 SERVER_CONNECT_S: Final = 2.0
-#: The longest pause between attempts to reconnect, in seconds. kazoo's own grows to an hour.
+#: The longest pause between attempts to reconnect, in seconds. kazoo's default is an hour.
 RECONNECT_PAUSE_MAX_S: Final = 1.0
 
 _quiet = logging.getLogger("flowyarn.zookeeper")
@@ -122,7 +122,7 @@ def find_leader(configuration: Configuration) -> LeaderAddress:
         from kazoo.exceptions import KazooException, NoNodeError
 
         try:
-            # Without a timeout, the request would wait until a lost connection is back.
+            # Without a timeout, the request would block until a lost connection is restored.
             data = client.get_async(node).get(timeout=CONNECT_S)[0]
         except NoNodeError:
             data = b""

@@ -335,7 +335,7 @@ class TaskExecutor:
                 self._handles[name].kill()
 
     async def _watch_disks(self) -> None:
-        """Detect full disks for the heartbeat, because lost log lines and output fail no task."""
+        """Detect full disks for the heartbeat, because a failed log write does not fail a task."""
         directories = [self.info.log_dir, str(self._settings.tmp_dir or tempfile.gettempdir())]
         while True:
             await asyncio.sleep(DISK_WATCH_S)

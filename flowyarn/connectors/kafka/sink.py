@@ -193,7 +193,7 @@ class KafkaSink(Sink, SupportsPreprocessing):
             client.close()
 
     def clean_up_zombies(self, sink_id: str, is_earlier: Callable[[str], bool]) -> None:
-        """Abort transactions that replaced writers have open, because they block consumers.
+        """Abort the open transactions of replaced writers, because they would block consumers.
 
         Such a transaction exists if Kafka was unreachable during `clean_up`, or if a writer began
         the transaction after `clean_up`.

@@ -137,7 +137,7 @@ class HangDetector:
 
 
 class _Exit(NamedTuple):
-    """The end of one JobManager.
+    """The exit or hang of one JobManager process.
 
     Attributes:
         code: The exit code, or None if the process hangs and cannot be killed.

@@ -1,4 +1,4 @@
-"""The heartbeats with which the JobManager's event loop shows its supervisor that it runs."""
+"""Heartbeats from the JobManager's event loop to its supervisor process on YARN."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The answers to a job's questions about the hosts that it could move to."""
+"""Read-only queries about the hosts and free slots to which a job could move."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from flowyarn_engine.jobmanager.resourcemanager.workers import Workers
 
 
 class ResourceView:
-    """The `ClusterHosts` (jobmaster/job_hosts.py) of a control plane."""
+    """The control plane's implementation of `ClusterHosts` (jobmaster/job_hosts.py)."""
 
     def __init__(
         self, resources: ResourceManager, workers: Workers | None, heartbeat_timeout_ms: int
     ) -> None:
         self._resources = resources
         self._workers = workers
-        # A partition is noticed after the timeout. The tasks' cancellation can take another one.
+        # A partition is noticed after the timeout. Canceling the tasks can take as long again.
         self.detection_ms = 2 * heartbeat_timeout_ms
 
     def count(self, hosts: Collection[str]) -> int | None:
@@ -29,7 +29,7 @@ class ResourceView:
         return None if nodes is None else max(nodes, seen)
 
     def free_slots(self, job_id: str, avoided: Collection[str]) -> int:
-        """Return the number of further slots outside `avoided` that a job would get at once."""
+        """Return the number of further slots outside `avoided` that are free for a job."""
         return self._resources.free_slots(avoided) - self._resources.pending_slots(job_id)
 
     def expects_slots(self, avoided: Collection[str], at_ms: int) -> bool:

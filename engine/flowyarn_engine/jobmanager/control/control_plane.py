@@ -148,7 +148,7 @@ class ControlPlane:
         self._hosts = ResourceView(self.resources, self.workers, settings.heartbeat_timeout_ms)
         self._connection_of: dict[str, int] = {}
         self._resource_on: dict[int, str] = {}
-        #: The time of each job's oldest slot request that is or was pending.
+        #: Job ID -> the start of the job's current or most recent wait for slots.
         self._requested_ms: dict[str, int] = {}
         self._registrations: dict[str, pb.Register] = {}
         self._losses = RecentLosses()
@@ -377,7 +377,7 @@ class ControlPlane:
         self._to_workers(working.WorkerLost(resource_id))
 
     def _correct(self, loss: Loss | None) -> None:
-        """Log and record the better explanation of an earlier loss, if there is one."""
+        """Log and record the corrected cause of an earlier loss, if any."""
         if loss is not None:
             self._out.append(LossExplained(loss.failure()))
             self._correct_jobs(loss)

@@ -27,7 +27,7 @@ class _Cause(Struct, frozen=True):
 
     Attributes:
         hint: The remedy. `{host}` and `{master}` are the hosts of the TaskManager and JobManager.
-        is_verdict: Whether YARN or Kubernetes ended the container on purpose.
+        is_verdict: Whether YARN or Kubernetes decided to end the container.
     """
 
     pattern: str

@@ -26,7 +26,7 @@ class WorkerListener(Protocol):
         ...
 
     def counted(self, nodes: int) -> None:
-        """Report the number of nodes in the cluster. A driver that cannot count them never does."""
+        """Report the number of nodes in the cluster. Not every driver reports it."""
         ...
 
     def limited(self, workers_max: int, reason: str) -> None:
@@ -49,8 +49,8 @@ class WorkerDriver(Protocol):
     ) -> None:
         """Request a container that runs a TaskManager with the ID `worker_id`.
 
-        If the framework allows it, the container prefers other nodes to the `avoided` ones. A spare
-        then waits for another node.
+        If the framework supports it, other nodes are preferred to the `avoided` nodes. With
+        `is_spare`, the request then stays pending until another node is available.
         """
         ...
 

@@ -217,8 +217,8 @@ class YarnDriver:
     ) -> None:
         """Request the worker's container in the background, on any node.
 
-        skein fixes a service's nodes at submission and does not expose YARN's node blacklist. The
-        control plane therefore deals with containers that land on `avoided` nodes (workers.py).
+        skein fixes a service's nodes at submission and does not expose YARN's node blocklist. The
+        control plane therefore handles containers that land on `avoided` nodes (workers.py).
         """
         container = self._containers[worker_id] = _Container(worker_id)
         self._spawn(self._request(container))

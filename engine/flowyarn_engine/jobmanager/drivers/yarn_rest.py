@@ -134,7 +134,7 @@ def scheduler_reason(exit_message: str, resource_managers: list[str], node_http:
 
 
 def is_ordered_by_resource_manager(reason: str) -> bool:
-    """Return whether a NodeManager's reason leaves the cause open. See `scheduler_reason`."""
+    """Return whether the ResourceManager ordered a kill. `scheduler_reason` finds its cause."""
     return reason.startswith(_STATUSES[-106])
 
 

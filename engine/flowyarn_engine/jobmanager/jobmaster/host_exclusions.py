@@ -1,4 +1,4 @@
-"""Decides which hosts a job avoids after repeated failures, like Spark's `excludeOnFailure`.
+"""Exclusion of hosts on which a job fails repeatedly, like Spark's `excludeOnFailure`.
 
 An exclusion belongs to one job and is a preference. The job leaves an excluded host at a restart
 if it can get slots elsewhere (job_hosts.py), and otherwise stays. The rules are:
@@ -6,7 +6,7 @@ if it can get slots elsewhere (job_hosts.py), and otherwise stays. The rules are
 - A host is excluded after `failures_max` failures within the window. Another failure on an
   excluded host extends its exclusion.
 - A broken data connection counts against both ends, but only one end is excluded. If the other end
-  then fails with a third host too, the exclusion moves to that end.
+  then reaches `failures_max` through other failures, the exclusion moves to that end.
 - At most `hosts_max` hosts are excluded, and never all hosts of the cluster. At the limit, a new
   exclusion replaces the oldest. If they all have the same cause, and the job has made no progress
   in between, the failure follows the job, as with a bad record. All exclusions then end, and that
@@ -26,9 +26,9 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 
 #: The timer that ends a job's next exclusion has the key (EXCLUSION_TIMER, job ID).
 EXCLUSION_TIMER: Final = "exclusion"
-#: Replacement TaskManagers are kept for a job that still runs on an excluded host, until its next
-#: failure is overdue. That is after twice the time between its last two failures, and at least
-#: after this time (ms), which allows for the start of a container.
+#: The minimum time for which spare TaskManagers are retained for a job that still runs on an
+#: excluded host (ms). It covers the start of a container. The spares are retained for twice the
+#: time between the job's last two failures if that is longer.
 SPARE_MS_MIN: Final = 60_000
 
 # ------------------------------------------------------------------------------------- events

@@ -21,8 +21,8 @@ from flowyarn_engine.rpc import control_pb2 as pb
 #: The error classes reported by a task that lost its connection to another task. Such an error is
 #: treated as a consequence of another failure, unless its traceback contains user code.
 SECONDARY = frozenset({"ClusterError", "DataConnectionError"})
-#: A slot that died at most this long before its TaskManager's container ended with it (ms). The
-#: time covers the wait for the container's exit status.
+#: A slot failure is attributed to the end of its TaskManager's container if it precedes the loss of
+#: the TaskManager by at most this time (ms). The time covers the wait for the exit status.
 SAME_EXIT_MS = 15_000
 #: The maximum number of hosts that a message lists.
 _HOSTS_MAX = 5
@@ -84,7 +84,7 @@ class JobFailures:
 
         Args:
             resource_id: The TaskManager.
-            reason: The better explanation of the loss.
+            reason: The failure that names the actual cause of the loss.
             lost_ms: The time at which the JobManager noticed the loss.
             ends_slots: Whether the cause also killed the slots, which may have been noticed first.
         """

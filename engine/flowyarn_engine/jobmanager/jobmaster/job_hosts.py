@@ -1,10 +1,9 @@
-"""Moves a job away from bad hosts: attributes its failures to hosts, and picks the slots to leave.
+"""Attribution of a job's failures to hosts, and release of its slots on excluded hosts.
 
 host_exclusions.py decides which hosts are excluded. A job releases its slots on such a host only
-at a restart, and only if their replacements are free at that moment. It therefore never waits for
-slots because of an exclusion. On YARN and Kubernetes, the replacements are requested in the
-background (`AvoidHosts`) while the job keeps trying. The one exception is the last restart that the
-restart strategy allows, which waits for replacements that are on their way.
+at a restart, and only if their replacements are free at that moment. On YARN and Kubernetes, the
+replacements are requested in the background (`AvoidHosts`) while the job keeps restarting. Only the
+last restart that the restart strategy allows waits for pending replacements.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ class ClusterHosts(Protocol):
         ...
 
     def free_slots(self, job_id: str, avoided: Collection[str]) -> int:
-        """Return the number of further slots outside `avoided` that a job would get at once."""
+        """Return the number of further slots outside `avoided` that are free for a job."""
         ...
 
     def expects_slots(self, avoided: Collection[str], at_ms: int) -> bool:
@@ -109,7 +108,7 @@ class JobHosts:
         return subtasks[0] if len({subtask.current.host for subtask in subtasks}) == 1 else None
 
     def restart_began(self, delay_ms: int, at_ms: int, *, is_last: bool) -> None:
-        """Record that a failure restarts the job. `is_last` means that the next one ends it."""
+        """Record a restart after a failure. `is_last` means that the next failure ends the job."""
         self._delay_ms, self._is_counted = delay_ms, False
         self._waits_until_ms = at_ms + delay_ms + LAST_RESTART_WAIT_MS if is_last else 0
 
@@ -141,7 +140,7 @@ class JobHosts:
         return [*self._exclusions.handle(failed), *self._announce(at_ms)]
 
     def timer_fired(self, event: ExclusionDue) -> list[JobCommand]:
-        """End the exclusions, and the requests for replacements, that have expired."""
+        """End the expired exclusions and the expired requests for replacements."""
         return [*self._exclusions.handle(event), *self._announce(event.at_ms)]
 
     def delays_restart(self, region: Iterable[ExecutionVertex] | None, at_ms: int) -> bool:
@@ -158,7 +157,7 @@ class JobHosts:
     def leave(self, region: Iterable[ExecutionVertex] | None, at_ms: int) -> list[JobCommand]:
         """Release the restarting slots on excluded hosts for which replacements are free.
 
-        The slots of a host move together, because a job that stays with one slot fails again.
+        The slots of a host move together, because one remaining slot would fail the job again.
         """
         self._waits_until_ms = 0
         excluded = self._exclusions.excluded

@@ -131,7 +131,7 @@ class JobMaster:
             failures to retain for display.
         recovered: The recovery information, if the job was taken over from a previous JobManager.
         restarts_regions: Whether to restart only the failover region of a failed task.
-        host_policy: Enables the exclusion of bad hosts.
+        host_policy: The settings for excluding bad hosts. None disables exclusions.
 
     Attributes:
         failures: The job's exception history and root cause.

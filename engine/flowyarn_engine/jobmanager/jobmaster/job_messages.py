@@ -203,8 +203,8 @@ class AvoidHosts(Struct, frozen=True):
     """Prefer other hosts to `hosts` for the job's slots, from now on.
 
     Attributes:
-        slots: The total number of slots that the job wants on other hosts, for which TaskManagers
-            should be started. 0 if none should be started.
+        slots: The total number of slots that the job needs on other hosts, or 0 to request no
+            spare TaskManagers.
     """
 
     job_id: str

@@ -48,7 +48,7 @@ class SlotGone(Struct, frozen=True):
 
 
 class SlotsAbandoned(Struct, frozen=True):
-    """The job gives up these slots, so that its restart requests them again on other hosts."""
+    """The job releases these slots, so that its restart requests them again on other hosts."""
 
     keys: tuple[SlotKey, ...]
 

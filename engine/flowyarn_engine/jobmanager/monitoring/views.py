@@ -129,7 +129,7 @@ class FailureView(Struct, frozen=True):
     attempt: int
 
     def one_line_summary(self) -> str:
-        """Return a one-line summary, such as "KeyError: 7 in Map (2/4) on a (job.py, line 12)"."""
+        """Return a one-line summary, such as "KeyError: 7 in Map (2/4) on n1 (a.py, line 9)"."""
         lines = self.failure.message.strip().splitlines()
         text = f"{self.failure.error_class}: {lines[0]}" if lines else self.failure.error_class
         task_name = re.sub(r"#\d+$", "", self.task)

@@ -69,7 +69,7 @@ class SlotsReleased(Struct, frozen=True):
 
 
 class HostsAvoided(Struct, frozen=True):
-    """A job prefers other hosts to `hosts`, and wants `slots` slots on those other hosts in total.
+    """A job prefers other hosts to `hosts`, and needs `slots` slots on other hosts in total.
 
     The event replaces the job's previous preference.
     """
@@ -472,7 +472,7 @@ class ResourceManager:
         """Yield each TaskManager once per free slot, in the order in which slots are allocated.
 
         Each TaskManager is filled before the next, because colocated slots exchange records more
-        cheaply. The hosts that the job avoids come last, after those that other jobs avoid.
+        cheaply. Hosts that other jobs avoid are used later, and hosts that this job avoids last.
         """
         avoided = self._avoided[job_id].hosts if job_id in self._avoided else frozenset()
         suspect = {host for job in self._avoided.values() for host in job.hosts}

@@ -10,7 +10,7 @@ calls `Workers.settle`, which requests missing workers and cancels surplus reque
 machine does no I/O and reads no clock, because the events carry timestamps. Standalone and embedded
 clusters have no resource framework and do not use this module.
 
-A job that wants to leave a host (`Relocation`) causes requests for *spare* workers on other hosts.
+A job that needs to leave a host (`Relocation`) causes requests for *spare* workers on other hosts.
 skein cannot restrict a single YARN request to certain nodes, so a spare may land on an avoided
 host. It is then *held*, so that it occupies that node while more spares are requested, and is
 released when the search ends. Spares never delay the workers that waiting jobs need.
@@ -32,7 +32,7 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 REGISTRATION_TIMER = "worker-registration"
 IDLE_TIMER = "worker-idle"
 RETRY_TIMER: TimerKey = ("worker-retry", "")
-#: The key of the timer that ends the pause after a futile search for another node.
+#: The key of the timer that ends the pause after an unsuccessful search for another node.
 SEARCH_TIMER: TimerKey = ("worker-search", "")
 
 #: The window in which failed TaskManager starts are counted (ms). It is one minute, because
@@ -119,7 +119,7 @@ class NodesCounted(Struct, frozen=True):
 
 
 class Relocation(Struct, frozen=True):
-    """The demand of the jobs that want to leave `hosts`.
+    """The slot demand of the jobs that need to leave `hosts`.
 
     Attributes:
         slots: The number of slots that the jobs need on other hosts.

@@ -13,7 +13,8 @@ def exit_hint(description: str, memory_option: str = "taskmanager.memory.process
     if OUT_OF_MEMORY in description:
         return (
             f"the host or the container ran out of memory; raise {memory_option} or the limit of "
-            "the cgroup, run fewer slots on that host, or use the RocksDB state backend"
+            "the cgroup; if slots use the memory, run fewer of them on that host or use the "
+            "RocksDB state backend"
         )
     if "SIGKILL" in description or "SIGTERM" in description:
         return "a user or another program on that host killed the process"

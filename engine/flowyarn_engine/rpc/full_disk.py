@@ -72,8 +72,8 @@ def _hint(directory: str, *, is_quota: bool) -> str:
     place = directory or "the job's directories"
     remedy = "raise the user's quota" if is_quota else "use a larger disk"
     return (
-        f"free space in {place} on that host, or {remedy}; io.tmp.dirs sets the location of "
-        "local state and temporary files"
+        f"free space in {place} on that host, or {remedy}; on a standalone cluster, io.tmp.dirs "
+        "sets the location of local state and temporary files"
     )
 
 

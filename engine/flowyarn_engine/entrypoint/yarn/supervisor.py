@@ -209,7 +209,7 @@ def main(arguments: Sequence[str]) -> int:
         # stdin is readable, skein has exited.
         if select.select([0], [], [], 0)[0]:
             return 0
-        _log(f"The JobManager {ended.describe()} after {ended.uptime_s:.1f} s")
+        _log(f"The JobManager {ended.describe()}; it had run for {ended.uptime_s:.1f} s")
         hang = ended.describe() if ended.hang else ""
         decision = policy.crashed(ended.uptime_s)
         if ended.code is None and NO_RESTART_FLAG not in arguments:

@@ -545,7 +545,7 @@ class ControlPlane:
             case RenewSlots():
                 self._to_resources(resources.SlotsRenewed(command.allocation_ids))
             case ReleaseSlots():
-                released = resources.SlotsReleased(command.allocation_ids, "its job has ended")
+                released = resources.SlotsReleased(command.allocation_ids, "its job released it")
                 self._to_resources(released)
             case jobs.AvoidHosts():
                 avoided = resources.HostsAvoided(command.job_id, command.hosts, command.slots)

@@ -7,8 +7,8 @@ libraries reconnect and retry after a connection error, but neither exposes its 
 
 A thread therefore finds these sockets by the server's port, and makes the kernel close them when
 the peer stops acknowledging packets. A server that is only slow is unaffected, because its kernel
-still acknowledges them. The exception is a server that reads nothing while the client has more to
-send, so connections for bulk data need a longer timeout.
+still acknowledges them. Linux would also apply the timeout to a server that has stopped reading,
+such as a broker that throttles its client, so the thread suspends the timeout in that case.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
+from flowyarn.system.tcp import PROBE_INTERVAL_MAX_S, TCP_RTO_MAX_MS
+
 #: The time without an acknowledgment after which a connection is closed, in seconds.
 TIMEOUT_S: Final = 10
 
@@ -32,6 +34,10 @@ _SCAN_INTERVAL_S: Final = 1.0
 _WEB_PORTS: Final = frozenset({80, 443})
 #: Unlike `getpeername`, this option also works while a socket is connecting.
 _SO_PEERNAME: Final = 28
+#: The request for the number of bytes that the peer has not acknowledged, sent or not.
+_SIOCOUTQ: Final = 0x5411
+#: The value of a suspended timeout. Unlike 0, it shows that this module has set the option.
+_SUSPENDED_MS: Final = 2**31 - 1
 
 _timeouts_s_by_port: dict[int, float] = {}
 
@@ -79,16 +85,35 @@ def _peer_port(libc: ctypes.CDLL, descriptor: int) -> int | None:
 
 
 def _set_timeout(libc: ctypes.CDLL, descriptor: int, timeout_s: float) -> None:
-    if any(_get_option(libc, descriptor, socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)):
-        return  # setting the options again would restart the keepalive timer
-    for level, option, value in (
-        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(int(timeout_s * 1000), 2**31 - 1)),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TIMEOUT_S // 2),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
-        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    ):
+    timeout_ms = min(int(timeout_s * 1000), _SUSPENDED_MS)
+    current = _get_option(libc, descriptor, socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+    current_ms = int.from_bytes(current, sys.byteorder)
+    if current_ms not in (0, timeout_ms, _SUSPENDED_MS):
+        return  # the socket's owner has its own timeout
+    if _is_sending_to_live_peer(libc, descriptor):
+        timeout_ms = _SUSPENDED_MS
+    options = [(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)]
+    if not current_ms:  # setting these options again would restart the keepalive timer
+        interval_s = max(1, min(int(timeout_s / 5), PROBE_INTERVAL_MAX_S))
+        options += [
+            (socket.IPPROTO_TCP, TCP_RTO_MAX_MS, interval_s * 1000),
+            (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TIMEOUT_S // 2),
+            (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
+            (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+        ]
+    for level, option, value in options:
         number = ctypes.c_int(value)
         libc.setsockopt(descriptor, level, option, ctypes.byref(number), ctypes.sizeof(number))
+
+
+def _is_sending_to_live_peer(libc: ctypes.CDLL, descriptor: int) -> bool:
+    queued = ctypes.c_int()
+    libc.ioctl(descriptor, _SIOCOUTQ, ctypes.byref(queued))
+    _, _, retransmissions, probes = _get_option(
+        libc, descriptor, socket.IPPROTO_TCP, socket.TCP_INFO
+    )
+    # One unanswered packet may still be on its way.
+    return queued.value > 0 and max(retransmissions, probes) < 2
 
 
 def _get_option(libc: ctypes.CDLL, descriptor: int, level: int, option: int) -> bytes:

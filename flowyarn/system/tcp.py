@@ -21,7 +21,7 @@ from typing import Final, Protocol
 PROBE_INTERVAL_MAX_S: Final = 8
 
 #: The socket option that limits the retransmission backoff (Linux 6.15). Python has no name for it.
-_TCP_RTO_MAX_MS: Final = 44
+TCP_RTO_MAX_MS: Final = 44
 
 #: The time after which Linux itself drops a connection without progress. Setting it overrides
 #: `net.ipv4.tcp_retries2`. It is finite, because it also applies to the sockets of a dead process.
@@ -63,7 +63,7 @@ def enable_probes(sock: socket.socket, timeout_s: float) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
     if sys.platform == "linux":
         with suppress(OSError):  # an older kernel doubles the interval up to two minutes
-            sock.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, interval_s * 1000)
+            sock.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, interval_s * 1000)
 
 
 def seconds_to_timeout(sock: ProbedSocket, timeout_s: float) -> float:

@@ -35,6 +35,10 @@ with socket.create_connection((host, port)) as connection:
     connection.recv(1)
 """
 
+SENDING_CLIENT = WAITING_CLIENT.replace(
+    "    connection.recv(1)\n", "    while True: connection.sendall(bytes(1 << 20))\n"
+)
+
 
 def test_connection_times_out_if_it_is_dropped_but_not_if_the_server_is_slow() -> None:
     with Network(["client", "server"]) as network:
@@ -51,6 +55,25 @@ def test_connection_times_out_if_it_is_dropped_but_not_if_the_server_is_slow() -
                 hosts.drop_connections(*client.connections_to(server))
                 process.wait(DEADLINE_S)
         assert log.read_text().startswith("b'x'")
+        assert "Connection timed out" in log.read_text()
+
+
+@pytest.mark.extended
+def test_server_that_stops_reading_is_disconnected_only_once_it_is_unreachable() -> None:
+    """A Kafka broker stops reading while it throttles a client or waits for its replicas."""
+    with Network(["client", "server"]) as network:
+        client, server = network["client"], network["server"]
+        with server.entered(), socket.create_server((server.address, 0)) as listener:
+            listener.settimeout(DEADLINE_S)
+            address = f"server:{listener.getsockname()[1]}"
+            process = client.start(["python", "-c", SENDING_CLIENT, address], "log")
+            with listener.accept()[0] as connection:
+                connection.send(b"x")
+                log = client.directory / "log"
+                time.sleep(5)  # the scan interval and the timeout pass with a closed window
+                assert process.poll() is None, log.read_text()
+                hosts.drop_connections(*client.connections_to(server))
+                process.wait(DEADLINE_S)
         assert "Connection timed out" in log.read_text()
 
 

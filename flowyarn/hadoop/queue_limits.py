@@ -13,12 +13,14 @@ from typing import Any, Final
 
 from flowyarn.errors import FlowyarnError
 
-#: The time after a ResourceManager's start or failover in which NodeManagers may still be
-#: registering, in milliseconds. By default, they retry every 30 s.
-REGISTRATION_MS: Final = 60_000
+#: The configuration key of the interval at which NodeManagers try to reach the ResourceManager.
+RETRY_INTERVAL: Final = "yarn.resourcemanager.connect.retry-interval.ms"
 #: The configuration key of the size to which the capacity scheduler rounds containers and limits.
 MINIMUM_ALLOCATION: Final = "yarn.scheduler.minimum-allocation-mb"
 
+_DEFAULT_RETRY_INTERVAL_MS: Final = 30_000
+#: The time that a NodeManager may need to register, in addition to its retry interval.
+_REGISTRATION_MS: Final = 15_000
 #: The cluster metrics that count the nodes that may return.
 _ABSENT_NODES: Final = ("lostNodes", "unhealthyNodes", "rebootedNodes", "shutdownNodes")
 #: The cluster metrics that show that the cluster is being resized, for example by an autoscaler.
@@ -91,8 +93,10 @@ def queue_limits(
         application = get(f"/apps/{application_id}")["app"]
         # Use only the ResourceManager's clock.
         now_ms = application["startedTime"] + application["elapsedTime"]
-        if now_ms - get("/info")["clusterInfo"]["startedOn"] < REGISTRATION_MS:
-            return None
+        active_ms = now_ms - get("/info")["clusterInfo"]["startedOn"]
+        retry_ms = int(setting(RETRY_INTERVAL) or _DEFAULT_RETRY_INTERVAL_MS)
+        if active_ms < 1.5 * retry_ms + _REGISTRATION_MS:
+            return None  # after a start or a failover, NodeManagers may still be registering
         # With node labels, a queue has separate limits in each partition of the cluster.
         if any((get("/get-node-labels") or {}).values()):
             return None

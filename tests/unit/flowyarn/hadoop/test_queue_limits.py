@@ -6,7 +6,12 @@ from typing import Any
 
 import pytest
 
-from flowyarn.hadoop.queue_limits import QueueLimits, queue_limits
+from flowyarn.hadoop.queue_limits import (
+    MINIMUM_ALLOCATION,
+    RETRY_INTERVAL,
+    QueueLimits,
+    queue_limits,
+)
 
 ID = "application_1_0001"
 METRICS = {"totalMB": 40_960, "activeNodes": 4}
@@ -25,7 +30,10 @@ def fair_scheduler(parent_mib: int, leaf_mib: int) -> dict[str, Any]:
 
 
 def limits_of(
-    scheduler: dict[str, Any], changes: dict[str, Any] | None = None, step: str | None = "1024"
+    scheduler: dict[str, Any],
+    changes: dict[str, Any] | None = None,
+    step: str | None = "1024",
+    retry_ms: str | None = None,
 ) -> QueueLimits | None:
     responses = {
         f"/apps/{ID}": {"app": {"queue": "root.etl", "startedTime": 90_000, "elapsedTime": 10_000}},
@@ -41,7 +49,7 @@ def limits_of(
             raise responses[path]
         return responses[path]
 
-    return queue_limits(get, lambda key: step, ID)
+    return queue_limits(get, {MINIMUM_ALLOCATION: step, RETRY_INTERVAL: retry_ms}.get, ID)
 
 
 @pytest.mark.parametrize(
@@ -76,6 +84,17 @@ def test_queue_limits_are_read_from_the_scheduler(
 
 def test_user_limit_is_ignored_if_its_rounding_is_unknown() -> None:
     assert limits_of(capacity_scheduler(), step=None) == QueueLimits("etl", 10_240)
+
+
+@pytest.mark.parametrize(
+    ("retry_ms", "active_ms", "is_known"),
+    [("300", 10_000, False), ("300", 20_000, True), ("120000", 90_000, False)],
+)
+def test_limits_are_known_once_the_node_managers_have_had_time_to_retry(
+    retry_ms: str, active_ms: int, is_known: bool
+) -> None:
+    info = {"/info": {"clusterInfo": {"startedOn": 100_000 - active_ms}}}
+    assert (limits_of(capacity_scheduler(), info, retry_ms=retry_ms) is not None) == is_known
 
 
 def test_absent_nodes_are_assumed_to_return() -> None:

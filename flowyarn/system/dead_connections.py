@@ -34,7 +34,7 @@ _SCAN_INTERVAL_S: Final = 1.0
 _WEB_PORTS: Final = frozenset({80, 443})
 #: Unlike `getpeername`, this option also works while a socket is connecting.
 _SO_PEERNAME: Final = 28
-#: The request for the number of bytes that the peer has not acknowledged, sent or not.
+#: The ioctl that returns the number of unsent and unacknowledged bytes.
 _SIOCOUTQ: Final = 0x5411
 #: The value of a suspended timeout. Unlike 0, it shows that this module has set the option.
 _SUSPENDED_MS: Final = 2**31 - 1
@@ -112,7 +112,7 @@ def _is_sending_to_live_peer(libc: ctypes.CDLL, descriptor: int) -> bool:
     _, _, retransmissions, probes = _get_option(
         libc, descriptor, socket.IPPROTO_TCP, socket.TCP_INFO
     )
-    # One unanswered packet may still be on its way.
+    # One unanswered packet may still be in flight.
     return queued.value > 0 and max(retransmissions, probes) < 2
 
 

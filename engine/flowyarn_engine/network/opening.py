@@ -115,8 +115,14 @@ class Dial:
         self._ended(self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
 
     def _unanswered(self, sock: socket.socket) -> None:
-        if sock is self._sock:
-            self._ended(errno.ETIMEDOUT)
+        if sock is not self._sock:
+            return
+        try:
+            sock.getpeername()  # the answer may have arrived while user code held the GIL
+        except OSError:
+            self._ended(sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or errno.ETIMEDOUT)
+        else:
+            self._ended(0)
 
     def _ended(self, code: int) -> None:
         if code == 0:

@@ -200,11 +200,13 @@ class Transport:
             waiting[:] = [entry for entry in waiting if entry[1] is not channel]
 
     def _dial(self, address: pb.DataAddress) -> None:
+        # The peer's deadline can begin before this slot, if it is busy, notices the connection.
+        expiry = time.monotonic() + HANDSHAKE_TIMEOUT_MS / 1000
         dial = self._dials[address.slot_id] = Dial(
             self._target(address),
             self._timeout_s,
             self._io,
-            partial(self._connected, address),
+            partial(self._connected, address, expiry),
             partial(self._dial_failed, address),
         )
         dial.start()
@@ -215,9 +217,7 @@ class Transport:
             return address.unix_path
         return address.host, address.port
 
-    def _connected(self, address: pb.DataAddress, sock: socket.socket) -> None:
-        expiry = time.monotonic() + HANDSHAKE_TIMEOUT_MS / 1000
-
+    def _connected(self, address: pb.DataAddress, expiry: float, sock: socket.socket) -> None:
         def failed(reason: str) -> None:
             if time.monotonic() >= expiry:
                 self._dial(address)

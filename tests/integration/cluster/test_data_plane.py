@@ -448,6 +448,29 @@ def test_slot_that_cannot_run_during_the_handshake_is_awaited(
     assert len(Reader(input_gate).to_the_end(1)[0]) == 101
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("planes", ["tcp"], indirect=True)
+@pytest.mark.parametrize("stall_s", [0.5, 1.1])  # before and after the attempt is overdue
+def test_slot_that_cannot_run_while_it_connects_is_awaited(
+    planes: Planes, monkeypatch: pytest.MonkeyPatch, stall_s: float
+) -> None:
+    def produce(plane: DataPlane) -> None:
+        transport.HANDSHAKE_TIMEOUT_MS = 100  # type: ignore[misc]
+        emit_all(plane, repeat_rows(1))
+
+    def start_and_stall(dial: transport.Dial) -> None:
+        monkeypatch.setattr(transport.Dial, "start", start)
+        start(dial)
+        time.sleep(stall_s)
+
+    start = transport.Dial.start
+    monkeypatch.setattr(transport.Dial, "start", start_and_stall)
+    monkeypatch.setattr(transport, "HANDSHAKE_TIMEOUT_MS", 100)
+    address, _ = planes.fork("p", produce)
+    plane = planes.here("c", heartbeat_timeout_ms=200)
+    assert len(Reader(gate(plane, ("a", 0, address))).to_the_end(1)[0]) == 101
+
+
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("finished", [True, False], ids=["finished", "running"])
 def test_unpicklable_record_fails_with_its_type_name(planes: Planes, finished: bool) -> None:

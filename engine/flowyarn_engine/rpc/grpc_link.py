@@ -345,7 +345,18 @@ class GrpcJobManagerLink:
         return self._reason
 
     async def fetch_blob(self, digest: str) -> bytes:
-        """Download a blob from the JobManager by its digest."""
+        """Download a blob from the JobManager by its digest, unless the link ends first."""
+        # Only the control stream has heartbeats, so a download would wait on a dead connection.
+        download = asyncio.ensure_future(self._download(digest))
+        try:
+            await asyncio.wait((download, self._reader), return_when=asyncio.FIRST_COMPLETED)
+            if download.done() and not download.cancelled():
+                return download.result()
+        finally:
+            download.cancel()
+        raise ClusterUnreachableError(f"blob {digest} cannot be fetched: {self._reason}")
+
+    async def _download(self, digest: str) -> bytes:
         fetch: Any = self._channel.unary_stream(
             f"/{_GATEWAY}/FetchBlob",
             request_serializer=pb.BlobRequest.SerializeToString,

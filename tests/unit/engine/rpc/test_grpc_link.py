@@ -117,6 +117,21 @@ def test_blob_download_requires_a_valid_authentication_token() -> None:
     serve(test)
 
 
+def test_blob_download_ends_with_a_silent_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def hang(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
+        tm = await connect(address, SECRET, timeout_s=0.1)
+        for _ in ("during the download", "before the download"):
+            with pytest.raises(ClusterUnreachableError, match="sent no heartbeat"):
+                await asyncio.wait_for(tm.fetch_blob("big"), 5)
+        await tm.close()
+
+    monkeypatch.setattr(ControlServer, "_fetch_blob", hang)
+    serve(test)
+
+
 def test_blob_download_token_expires_when_its_connection_closes() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         first, second = await connect(address, SECRET), await connect(address, SECRET)

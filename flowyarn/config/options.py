@@ -890,7 +890,9 @@ TASKMANAGER_ID: ConfigOption[str | None] = _option(
 TASKMANAGER_REGISTRATION_TIMEOUT: ConfigOption[Duration] = _option(
     "taskmanager.registration.timeout", _DURATION, _min(5),
     old=("taskmanager.maxRegistrationDuration",),
-    description="Time that a TaskManager tries to connect to its JobManager before it exits.",
+    description="Time that a TaskManager tries to connect to its JobManager before it exits. "
+    "Unless this option is set, a standalone TaskManager that has lost a JobManager on another "
+    "machine keeps trying.",
 )
 TMP_DIRS: ConfigOption[str | None] = _option(
     "io.tmp.dirs", _STRING, None, old=("taskmanager.tmp.dirs",),

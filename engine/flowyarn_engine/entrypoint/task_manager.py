@@ -147,6 +147,9 @@ def requested_by_job_manager(
         options.TASKMANAGER_ID.key: worker_id,
         options.SECRET_FILE.key: str(secret),
     }
+    # With an explicit timeout, a container does not outlive its cluster.
+    timeout = options.TASKMANAGER_REGISTRATION_TIMEOUT
+    overrides[timeout.key] = f"{configuration.get(timeout).to_millis()} ms"
     if host:
         overrides[options.TASKMANAGER_HOST.key] = host
     if not configuration.contains(options.TASKMANAGER_BIND_HOST):

@@ -22,6 +22,8 @@ class TaskManagerSettings(Struct, frozen=True):
     Attributes:
         cancellation_grace_s: The time that functions may take to close (`task.cancellation.grace`).
         registration_timeout_s: The value of `taskmanager.registration.timeout`.
+        outlasts_partitions: Whether a TaskManager that has registered with a JobManager on another
+            machine tries to reconnect without a timeout.
         registration_backoff_s: The initial delay between registration attempts.
         registration_backoff_max_s: The maximum delay between registration attempts.
         memory_bytes: The combined memory limit of this process and all slots, or None for no limit.
@@ -33,6 +35,7 @@ class TaskManagerSettings(Struct, frozen=True):
 
     cancellation_grace_s: float = 0.5
     registration_timeout_s: float = 300.0
+    outlasts_partitions: bool = True
     registration_backoff_s: float = 0.1
     registration_backoff_max_s: float = 2.0
     memory_bytes: int | None = None
@@ -48,6 +51,9 @@ class TaskManagerSettings(Struct, frozen=True):
             registration_timeout_s=configuration.get(
                 options.TASKMANAGER_REGISTRATION_TIMEOUT
             ).to_seconds(),
+            outlasts_partitions=not configuration.contains(
+                options.TASKMANAGER_REGISTRATION_TIMEOUT
+            ),
             memory_bytes=configuration.get(options.TASKMANAGER_MEMORY),
             managed_slot_bytes=managed_slot_bytes(configuration, slots),
             data_ports=tuple(configuration.get(options.TASKMANAGER_DATA_PORT)),

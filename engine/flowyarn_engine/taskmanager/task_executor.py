@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import shutil
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable
@@ -21,6 +22,7 @@ from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop.security.tokens import replace_tokens
 from flowyarn.io.retry import Backoff, retry_async
 from flowyarn.native.compiled import warn_if_missing
+from flowyarn.system.addresses import is_loopback
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
@@ -147,8 +149,11 @@ class TaskExecutor:
             logger.log(level, "Cannot reach the JobManager yet, retrying: %s", error.message)
             level = logging.DEBUG
 
+        # Nothing replaces a standalone TaskManager that exits during a long partition.
+        has_remote_leader = self.registered.is_set() and not is_loopback(self._hosts().job_manager)
+        is_patient = settings.outlasts_partitions and has_remote_leader
         backoff = Backoff(
-            settings.registration_timeout_s,
+            math.inf if is_patient else settings.registration_timeout_s,
             settings.registration_backoff_s,
             settings.registration_backoff_max_s,
         )

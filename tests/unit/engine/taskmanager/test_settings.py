@@ -43,7 +43,7 @@ def test_settings_are_read_from_configuration() -> None:
     )
     settings = TaskManagerSettings.of(configuration)
     assert settings.cancellation_grace_s == 2
-    assert settings.registration_timeout_s == 60
+    assert settings.registration_timeout_s == 60 and not settings.outlasts_partitions
     assert settings.memory_bytes == 1 << 30
     assert settings.tmp_dir == "/data/a"
 

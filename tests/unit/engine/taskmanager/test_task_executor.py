@@ -8,10 +8,13 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import TaskManagerLink, connect_in_process
+from flowyarn_engine.rpc.routes import DataHosts
 from flowyarn_engine.taskmanager.process.slot_launcher import OnEnd, OnMessage, SlotHandle
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
 from flowyarn_engine.taskmanager.task_executor import TaskExecutor
@@ -273,4 +276,28 @@ def test_registration_times_out_if_jobmanager_is_unreachable() -> None:
         await TaskExecutor(info, settings, connect, FakeLauncher()).run()
 
     with pytest.raises(ClusterUnreachableError, match="nobody there"):
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize(("job_manager", "keeps_trying"), [("10.0.0.1", True), ("::1", False)])
+def test_registered_task_manager_outlasts_a_partition(job_manager: str, keeps_trying: bool) -> None:
+    attempts = 0
+
+    async def connect():  # type: ignore[no-untyped-def]
+        nonlocal attempts
+        attempts += 1
+        await asyncio.sleep(0.01)
+        raise ClusterUnreachableError("partition") if attempts < 10 else ClusterError("healed")
+
+    defaults = TaskManagerSettings.of(Configuration())
+    settings = replace(defaults, registration_timeout_s=0.01, registration_backoff_max_s=0.001)
+    hosts = DataHosts(job_manager=job_manager)
+
+    async def main() -> None:
+        info = pb.TaskManagerInfo(slots=1)
+        executor = TaskExecutor(info, settings, connect, FakeLauncher(), hosts=lambda: hosts)
+        executor.registered.set()
+        await executor.run()
+
+    with pytest.raises(ClusterError, match="healed" if keeps_trying else "partition"):
         asyncio.run(main())

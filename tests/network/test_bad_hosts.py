@@ -109,3 +109,21 @@ def test_failure_on_every_host_excludes_none_in_the_end(cluster: HostCluster) ->
         host.run("rm /tmp/broken")
     job.output.progress()
     assert job.output.problems() == []
+
+
+@pytest.mark.extended
+def test_job_returns_to_a_repaired_host_when_it_has_nowhere_else_to_go(
+    cluster: HostCluster,
+) -> None:
+    job = running_job(cluster)
+    first = job.hosts()[0]
+    [spare] = set(cluster.task_managers) - set(job.hosts())
+    first.run("touch /tmp/broken")
+    await_restarts(job, 2)
+    job.output.progress()
+    first.run("rm /tmp/broken")
+    spare.run("touch /tmp/broken")
+    await_restarts(job, 5)
+    job.output.progress()
+    assert first in job.hosts() and excluded(job) == [spare.name]
+    assert job.output.problems() == []

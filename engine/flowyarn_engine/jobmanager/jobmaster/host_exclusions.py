@@ -11,6 +11,7 @@ if it can get slots elsewhere (job_hosts.py), and otherwise stays. The rules are
   exclusion replaces the oldest. If they all have the same cause, and the job has made no progress
   in between, the failure follows the job, as with a bad record. All exclusions then end, and that
   cause is ignored until the job makes progress or the window has passed.
+- An exclusion ends early if the job keeps failing on another host and has nowhere else to go.
 
 This state machine does no I/O and reads no clock, because the events carry timestamps.
 """
@@ -60,6 +61,13 @@ class HostsFailed(Struct, frozen=True):
 class ExclusionDue(Struct, frozen=True):
     """The job's exclusion timer fired."""
 
+    at_ms: int
+
+
+class HostsNeeded(Struct, frozen=True):
+    """These excluded hosts have the only slots to which the job can move from a failing host."""
+
+    hosts: tuple[str, ...]
     at_ms: int
 
 
@@ -147,18 +155,25 @@ class HostExclusions:
         #: The job's progress at its last failure, and at the last failure on an excluded host.
         self._progress = self._excluded_progress = 0
 
-    def handle(self, event: HostsFailed | ExclusionDue) -> list[ExclusionCommand]:
+    def handle(self, event: HostsFailed | HostsNeeded | ExclusionDue) -> list[ExclusionCommand]:
         """Process an event and return the commands that the caller must execute in order."""
         had_exclusions = bool(self.excluded)
         commands = self._expire(event.at_ms)
         if isinstance(event, HostsFailed):
             commands += self._failed(event)
+        elif isinstance(event, HostsNeeded):
+            needed = [host for host in event.hosts if host in self.excluded]
+            commands += self._end(needed, "the job keeps failing and has nowhere else to go")
         key = (EXCLUSION_TIMER, self._job_id)
         if self.excluded:
             commands.append(StartTimer(key, self._next_change_ms(event.at_ms) - event.at_ms))
         elif had_exclusions:
             commands.append(StopTimer(key))
         return commands
+
+    def keeps_failing(self, host: str) -> bool:
+        """Return whether a host has failed again since its exclusion."""
+        return host in self.excluded and self.excluded[host].failures > self._settings.failures_max
 
     def _next_change_ms(self, at_ms: int) -> int:
         ends = (ms for e in self.excluded.values() for ms in (e.until_ms, e.spare_until_ms))

@@ -22,6 +22,7 @@ from flowyarn_engine.jobmanager.jobmaster.host_exclusions import (
     ExclusionSettings,
     HostExclusions,
     HostsFailed,
+    HostsNeeded,
 )
 from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import JobCheckpoints
 from flowyarn_engine.jobmanager.jobmaster.job_failures import raised_at
@@ -137,7 +138,10 @@ class JobHosts:
             cluster_hosts=self._cluster.count({*hosts, *self._exclusions.excluded}),
             progress=self._checkpoints.history.completed if self._checkpoints else 0,
         )
-        return [*self._exclusions.handle(failed), *self._announce(at_ms)]
+        commands: list[JobCommand] = [*self._exclusions.handle(failed)]
+        if needed := self._last_resort(hosts, at_ms):
+            commands += self._exclusions.handle(HostsNeeded(needed, at_ms))
+        return commands + self._announce(at_ms)
 
     def timer_fired(self, event: ExclusionDue) -> list[JobCommand]:
         """End the expired exclusions and the expired requests for replacements."""
@@ -207,6 +211,21 @@ class JobHosts:
             return slots > self._cluster.free_slots(self._job_id, avoided), slots
 
         return tuple(sorted((peer, root.host), key=effort))
+
+    def _last_resort(self, suspects: Iterable[str], at_ms: int) -> tuple[str, ...]:
+        """Return the excluded hosts that the job needs in order to leave one that keeps failing."""
+        assert self._cluster is not None
+        failing = next(filter(self._exclusions.keeps_failing, suspects), None)
+        avoided = set(self._exclusions.excluded)
+        if failing is None or self._cluster.expects_slots(avoided, at_ms):
+            return ()
+        by_host, missing = self._slots.by_host(self._keys(None))
+        slots = missing + len(by_host.get(failing, ()))
+        unused = [host for host in self._exclusions.excluded if host not in {failing, *by_host}]
+        for count in range(len(unused) + 1):
+            if slots <= self._cluster.free_slots(self._job_id, avoided - {*unused[:count]}):
+                return tuple(unused[:count])
+        return ()
 
     def _announce(self, at_ms: int) -> list[JobCommand]:
         exclusions = self.exclusions

@@ -16,6 +16,7 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn_engine.graph import channels
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.control.dispatcher import Accept, Dispatcher
+from flowyarn_engine.jobmanager.control.lost_task_managers import CONNECTION_BROKE
 from flowyarn_engine.jobmanager.jobmaster import job_slots, scheduler
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, Report
 from flowyarn_engine.jobmanager.jobmaster.job_coordinators import JobCoordinators
@@ -387,7 +388,7 @@ def closing_old_connection_drops_new_connection(
 ) -> None:
     connection = self._connection_of[resource_id]
     original(self, resource_id, reason)
-    if reason == "it connected again":
+    if reason in (CONNECTION_BROKE, "it was restarted"):
         self._resource_on[connection] = resource_id
 
 

@@ -185,12 +185,16 @@ class Output:
 
     def problems_after_end(self) -> list[str]:
         """Stop reading, and return the problems in the output of a job that no longer runs."""
-        self.close()
+        self._stop_following()
         self._consume()
         newest = {(source, n % KEYS): n for source, n in sorted(self._occurrences)}
         return self._problems_up_to(newest)
 
     def close(self) -> None:
+        self._stop_following()
+        self._read = list  # a Kafka consumer reconnects until its last reference is gone
+
+    def _stop_following(self) -> None:
         self._closed.set()
         self._thread.join()
 

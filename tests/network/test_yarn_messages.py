@@ -1,4 +1,4 @@
-"""A preemption by YARN reaches `flow info` with its own hint."""
+"""The reasons for which YARN ends a container reach `flow info`, with their own hints."""
 
 from __future__ import annotations
 
@@ -16,6 +16,30 @@ pytestmark = pytest.mark.extended
 
 _PREEMPTION = "yarn.resourcemanager.monitor.capacity.preemption"
 
+#: Exceeds the container's physical or virtual memory limit.
+GREEDY = """
+import mmap, os, signal, sys, time
+from pathlib import Path
+from flowyarn.datastream import StreamExecutionEnvironment
+
+limit = sys.argv[1]
+
+def allocate(_):
+    if limit == "virtual":
+        data = mmap.mmap(-1, 30 << 30, mmap.MAP_PRIVATE, mmap.PROT_READ)
+    else:
+        pid = os.getpid()
+        while b"yarn.task_manager" not in Path(f"/proc/{pid}/cmdline").read_bytes():
+            pid = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+        os.kill(pid, signal.SIGSTOP)  # the TaskManager would kill this slot before YARN notices
+        data = b"x" * (1100 << 20)
+    time.sleep(60)
+
+env = StreamExecutionEnvironment.get_execution_environment()
+env.from_collection([1]).map(allocate).print()
+env.execute()
+"""
+
 
 @pytest.fixture(scope="module")
 def shared_yarn() -> Iterator[Yarn]:
@@ -24,6 +48,9 @@ def shared_yarn() -> Iterator[Yarn]:
         f"{_PREEMPTION}.max_wait_before_kill": 1000,
         f"{_PREEMPTION}.natural_termination_factor": 1,
         f"{_PREEMPTION}.total_preemption_per_round": 1,
+        "yarn.nodemanager.vmem-pmem-ratio": 20,
+        # Otherwise, Hadoop 3.4 leaves the limits to cgroups, which this cluster does not use.
+        "yarn.nodemanager.resource.memory.enforced": "false",
     }
     with Network() as network:
         queues = {"default": (10, 100), "urgent": (90, 100)}
@@ -66,3 +93,28 @@ def test_preemption_is_reported_as_such(yarn: Yarn) -> None:
     info = application.await_info(r"on node\d was lost: .*preempted by YARN's scheduler")
     assert "Hint: YARN reassigned the container's resources" in info
     assert "memory" not in info and "killed" not in info
+
+
+@pytest.mark.parametrize(
+    ("limit", "message", "hint"),
+    [
+        ("physical", "too much memory", "raise taskmanager.memory.process.size"),
+        ("virtual", "too much virtual memory", "yarn.nodemanager.vmem-check-enabled"),
+    ],
+)
+def test_memory_kill_names_the_limit(yarn: Yarn, limit: str, message: str, hint: str) -> None:
+    program = yarn.network.directory / "greedy.py"
+    program.write_text(GREEDY)
+    command = f"flow run -t yarn-per-job -ytm 1024 {program} {limit}"
+    error = yarn.client.run(command, check=False, timeout_s=START_TIMEOUT_S).stderr
+    assert re.search(rf"on node\d was lost: .*{message}: .* {limit} memory used", error), error
+    assert re.search(f"Hint: .*{hint}", error), error
+
+
+def test_lost_node_is_reported_as_such(yarn: Yarn) -> None:
+    # The TaskManager does not fit next to the JobManager. YARN gives up on its node first.
+    application = Application(yarn, "-p 1 -yjm 2048 -ytm 7168 -Dheartbeat.timeout=10min")
+    [node] = [node for node in yarn.nodes if node.processes("yarn.task_manager")]
+    node.crash()
+    info = application.await_info(f"on {node.name} was lost: its YARN node was lost")
+    assert f"Hint: check whether {node.name} was shut down" in info

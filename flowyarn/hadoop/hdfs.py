@@ -365,12 +365,12 @@ class _OpenFile:
         """
         if self._timeout is not None:
             raise self._timeout
-        errors: list[Exception] = []
+        errors: list[BaseException] = []
 
         def run() -> None:
             try:
                 self._inner.hsync()
-            except Exception as error:  # raised again in the caller
+            except BaseException as error:  # a panic in hdfs-native is not an `Exception`
                 errors.append(error)
 
         thread = threading.Thread(target=run, name="hdfs-hsync", daemon=True)
@@ -384,8 +384,10 @@ class _OpenFile:
                 "wait longer",
             )
             raise self._timeout
-        if errors:
-            raise translated(errors[0], self._path) from errors[0]
+        for error in errors:
+            if isinstance(error, RuntimeError | OSError):
+                raise translated(error, self._path) from error
+            raise error
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._inner, name)

@@ -1,4 +1,4 @@
-"""A writer whose `hsync` never returns, as in hdfs-native after a DataNode connection breaks."""
+"""A writer whose `hsync` hangs or panics, as hdfs-native can after a connection breaks."""
 
 from __future__ import annotations
 
@@ -21,3 +21,14 @@ def test_hanging_hsync_times_out_and_fails_later_calls(monkeypatch: pytest.Monke
                 call()
     finally:
         released.set()
+
+
+def test_panic_in_hsync_reaches_the_caller() -> None:
+    class PanicException(BaseException):
+        """Like the exception that a Rust library raises."""
+
+    def panic() -> None:
+        raise PanicException
+
+    with pytest.raises(PanicException):
+        hdfs._OpenFile(SimpleNamespace(hsync=panic), "hdfs://nn/part").hsync()

@@ -13,6 +13,7 @@ import re
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
@@ -22,6 +23,7 @@ from flowyarn.errors import (
     ClusterError,
     ClusterUnreachableError,
     ConfigurationError,
+    FlowyarnError,
 )
 from flowyarn.hadoop.security.gssapi import GssError
 from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, to_authentication_error
@@ -349,9 +351,14 @@ def _class(scheme: str) -> type[AbstractFileSystem]:
 
 
 class _OpenFile:
-    """A proxy for an hdfs-native file reader or writer that raises flowyarn errors."""
+    """A proxy for an hdfs-native file reader or writer that raises flowyarn errors.
 
-    def __init__(self, inner: Any, path: str) -> None:
+    Args:
+        query_name_node: Sends any request to the NameNode, and waits for the response.
+    """
+
+    def __init__(self, inner: Any, path: str, query_name_node: Callable[[], object]) -> None:
+        self._query_name_node = query_name_node
         self._inner = inner
         self._path = path
         self._timeout: ClusterUnreachableError | None = None
@@ -377,6 +384,12 @@ class _OpenFile:
         thread.start()
         timeout_s = _data_node_timeout_s()
         thread.join(timeout_s)
+        if thread.is_alive():
+            # The call may be waiting for a NameNode that is busy or failing over, which has its
+            # own timeout. Once the NameNode responds, give the call time for its next retry.
+            with suppress(FlowyarnError, OSError, RuntimeError):
+                self._query_name_node()
+            thread.join(min(timeout_s, 2 * _PAUSE_MS / 1000))
         if thread.is_alive():
             self._timeout = ClusterUnreachableError(
                 f"HDFS did not confirm the data written to {self._path} within {timeout_s:g} s",
@@ -432,7 +445,8 @@ def _opening(method: Callable[..., Any]) -> Callable[..., Any]:
     def call(self: Any, path: str, *args: Any, **kwargs: Any) -> Any:
         file = method(self, path, *args, **kwargs)
         raw = getattr(file, "raw", file)  # the file may be wrapped in a buffer
-        raw.inner = _OpenFile(raw.inner, self.unstrip_protocol(path))
+        query = functools.partial(self.info, path)
+        raw.inner = _OpenFile(raw.inner, self.unstrip_protocol(path), query)
         return _input_class()(raw.inner) if raw.readable() else file
 
     return call

@@ -16,6 +16,7 @@
     |   +-- JobNotFoundError
     +-- ClusterError                  a cluster is unreachable or rejects a request  exit 1
     |   +-- ClusterUnreachableError
+    |   +-- DataConnectionError       a connection between two slots failed
     |   +-- NoResourceError           slots, memory or containers are unavailable
     |   +-- AuthenticationError       authentication failed or access was denied
     +-- InputError                    a source cannot read its input                 exit 1

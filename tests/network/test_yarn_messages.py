@@ -58,18 +58,20 @@ def shared_yarn() -> Iterator[Yarn]:
 
 
 class Application:
-    """The endless job in an application of its own."""
+    """A job in an application of its own. The default program is the endless job."""
 
-    def __init__(self, yarn: Yarn, flags: str) -> None:
+    def __init__(self, yarn: Yarn, flags: str, program: str = "") -> None:
         self._yarn = yarn
         output = yarn.client.run(
             f"flow run -d -t yarn-per-job {flags} -Dexecution.checkpointing.interval=2s "
-            f"-Dexecution.state-recovery.lost-job=ignore {JOB} --sources 1 --log /dev/null",
+            "-Dexecution.state-recovery.lost-job=ignore "
+            + (program or f"{JOB} --sources 1 --log /dev/null"),
             timeout_s=START_TIMEOUT_S,
         ).stdout
         self.id = re.findall(r"application_\d+_\d+", output)[0]
         self._job_id = re.findall(r"JobID (\w{32})", output)[0]
-        self.await_info(r"checkpoint \d")
+        if not program:
+            self.await_info(r"checkpoint \d")
 
     def await_info(self, pattern: str) -> str:
         """Return the output of `flow info` once it matches a pattern."""
@@ -105,10 +107,10 @@ def test_preemption_is_reported_as_such(yarn: Yarn) -> None:
 def test_memory_kill_names_the_limit(yarn: Yarn, limit: str, message: str, hint: str) -> None:
     program = yarn.network.directory / "greedy.py"
     program.write_text(GREEDY)
-    command = f"flow run -t yarn-per-job -ytm 1024 {program} {limit}"
-    error = yarn.client.run(command, check=False, timeout_s=START_TIMEOUT_S).stderr
-    assert re.search(rf"on node\d was lost: .*{message}: .* {limit} memory used", error), error
-    assert re.search(f"Hint: .*{hint}", error), error
+    restart = "-Drestart-strategy.type=fixed-delay -Drestart-strategy.fixed-delay.delay=1h"
+    application = Application(yarn, f"-ytm 1024 {restart}", f"{program} {limit}")
+    info = application.await_info(rf"on node\d was lost: .*{message}: .* {limit} memory used")
+    assert re.search(f"Hint: .*{hint}", info)
 
 
 def test_lost_node_is_reported_as_such(yarn: Yarn) -> None:

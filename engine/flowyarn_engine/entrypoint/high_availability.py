@@ -27,6 +27,7 @@ from flowyarn.io.filesystems import (
 from flowyarn.system.run_directory import private_directory
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import DefaultStorage
+from flowyarn_engine.jobmanager.settings import host_name
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
 from flowyarn_engine.jobmanager.storage.job_store import JobStore
@@ -124,7 +125,7 @@ async def take_over(
     Raises:
         FlowyarnError: If the directory cannot be used.
     """
-    store = JobStore(files_of(directory), directory)
+    store = JobStore(files_of(directory), directory, host_name())
     epoch = await asyncio.to_thread(store.lead)
     # Restrict the directory to its owner, because the job programs stored in it may contain
     # passwords.

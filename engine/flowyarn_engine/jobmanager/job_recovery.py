@@ -120,7 +120,7 @@ class JobRecovery:
             else:
                 logger.info("resuming job of a previous JobManager job=%s", job.graph.job_id)
                 recovered = Recovered(
-                    job.restarts + 1, None, job.past, is_failure, job.has_run, cause
+                    job.restarts + 1, None, job.past, is_failure, job.has_run, cause, job.host
                 )
                 self._post(cp.SubmitJob(job.graph, now_ms, recovered))
         return archives

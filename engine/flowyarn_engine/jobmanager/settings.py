@@ -24,6 +24,11 @@ from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
 from flowyarn_engine.jobmanager.scaling.autoscaler import AutoscalerSettings
 
 
+def host_name() -> str:
+    """Return the name of this JobManager's machine, YARN node or Kubernetes node."""
+    return os.environ.get("NM_HOST") or os.environ.get("FLOW_NODE_NAME") or socket.gethostname()
+
+
 def settings(configuration: Configuration, workers: WorkerSettings | None = None) -> Settings:
     """Read the control plane's limits and intervals from the configuration.
 
@@ -54,7 +59,7 @@ def settings(configuration: Configuration, workers: WorkerSettings | None = None
         client_timeout_ms=get(options.CLIENT_HEARTBEAT_TIMEOUT).to_millis(),
         workers=workers,
         restarts_regions=get(options.FAILOVER_STRATEGY) == "region",
-        host=os.environ.get("NM_HOST") or os.environ.get("FLOW_NODE_NAME") or socket.gethostname(),
+        host=host_name(),
     )
 
 

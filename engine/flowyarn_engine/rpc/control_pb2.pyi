@@ -216,16 +216,18 @@ class FailureRecord(_message.Message):
     def __init__(self, failure: _Optional[_Union[Failure, _Mapping]] = ..., at_ms: _Optional[int] = ..., task: _Optional[str] = ..., resource_id: _Optional[str] = ..., host: _Optional[str] = ..., attempt: _Optional[_Union[ExecutionAttempt, _Mapping]] = ...) -> None: ...
 
 class PersistedJob(_message.Message):
-    __slots__ = ("graph", "started_ms", "failures", "restart_causes")
+    __slots__ = ("graph", "started_ms", "failures", "restart_causes", "job_manager_host")
     GRAPH_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     RESTART_CAUSES_FIELD_NUMBER: _ClassVar[int]
+    JOB_MANAGER_HOST_FIELD_NUMBER: _ClassVar[int]
     graph: _job_graph_pb2.JobGraph
     started_ms: int
     failures: _containers.RepeatedCompositeFieldContainer[FailureRecord]
     restart_causes: _containers.RepeatedCompositeFieldContainer[FailureRecord]
-    def __init__(self, graph: _Optional[_Union[_job_graph_pb2.JobGraph, _Mapping]] = ..., started_ms: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[FailureRecord, _Mapping]]] = ..., restart_causes: _Optional[_Iterable[_Union[FailureRecord, _Mapping]]] = ...) -> None: ...
+    job_manager_host: str
+    def __init__(self, graph: _Optional[_Union[_job_graph_pb2.JobGraph, _Mapping]] = ..., started_ms: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[FailureRecord, _Mapping]]] = ..., restart_causes: _Optional[_Iterable[_Union[FailureRecord, _Mapping]]] = ..., job_manager_host: _Optional[str] = ...) -> None: ...
 
 class IoMetrics(_message.Message):
     __slots__ = ("records_in", "records_out", "bytes_in", "bytes_out", "busy_ms", "idle_ms", "back_pressured_ms", "input_watermark", "input_watermarks", "output_watermark", "output_idle", "awaits_event_time")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -196,7 +197,10 @@ def test_flow_run_command_stays_attached_across_a_job_manager_failover(
     assert (tmp_path / "out").read_text().split() == [str(n + 1) for n in range(NUMBERS)]
     [line] = [line for line in stderr.splitlines() if line.startswith("restarted")]
     assert line.startswith("restarted from checkpoint ")
-    assert line.endswith("(1st time): JobManagerLost: another JobManager has taken over the job")
+    assert line.endswith(
+        f"(1st time): JobManagerLost: the JobManager on {socket.gethostname()} was lost; "
+        "another JobManager has taken over the job"
+    )
 
 
 @pytest.mark.slow

@@ -295,7 +295,8 @@ class JobMaster:
             self.timestamps[JobStatus.INITIALIZING] = past.started_ms or at_ms
             self.failures.history = list(past.failures)
             self.failures.restart_causes = list(past.restart_causes)
-            reason = failure("JobManagerLost", "another JobManager has taken over the job")
+            where = f"the JobManager on {recovered.host} was lost; " if recovered.host else ""
+            reason = failure("JobManagerLost", f"{where}another JobManager has taken over the job")
             if recovered.cause is not None:
                 reason.CopyFrom(recovered.cause)
                 self.failures.add(record_of(reason, at_ms, None), self.status)
@@ -351,6 +352,7 @@ class JobMaster:
         return failure(
             "JobManagerLost",
             "the JobManager failed, and the job has no checkpoints to resume from",
+            location=self.recovered.host,
             detail=f"the job was not restarted: {decision.reason}",
             hint="enable checkpointing, or set restart-strategy.type to start over",
         )

@@ -356,6 +356,7 @@ class Recovered(Struct, frozen=True):
             strategy is not consulted.
         has_run: Whether a previous JobManager deployed the job's tasks.
         cause: The failure of the previous JobManager, if known.
+        host: The host of the previous JobManager, or "" if it is unknown.
     """
 
     restarts: int
@@ -364,3 +365,4 @@ class Recovered(Struct, frozen=True):
     is_failure: bool = False
     has_run: bool = True
     cause: pb.Failure | None = None
+    host: str = ""

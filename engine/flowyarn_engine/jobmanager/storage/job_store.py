@@ -66,6 +66,7 @@ class StoredJob(Struct, frozen=True):
         past: The start time and failure history.
         archive: The REST responses archived at termination (archive.py), or "" if none were stored.
         has_run: Whether the job's tasks were ever deployed.
+        host: The host of the JobManager that last ran the job, or "" if it is unknown.
     """
 
     graph: graph_pb.JobGraph
@@ -74,6 +75,7 @@ class StoredJob(Struct, frozen=True):
     past: JobPast = NO_PAST
     archive: str = ""
     has_run: bool = True
+    host: str = ""
 
 
 class JobStore:
@@ -82,9 +84,11 @@ class JobStore:
     Args:
         files: The file system.
         directory: The cluster's own directory.
+        host: The host of this JobManager, which its successor reports.
     """
 
-    def __init__(self, files: Files, directory: str) -> None:
+    def __init__(self, files: Files, directory: str, host: str = "") -> None:
+        self._host = host
         self._files = files
         self._directory = directory
         self._jobs = join(directory, "jobs")
@@ -141,7 +145,8 @@ class JobStore:
             self._files.make_directory(partial)
             self._files.create(join(partial, _BLOBS), _zipped(blobs))
             self._files.create(join(partial, _NEW), b"")
-            self._files.create(join(partial, f"{_GRAPH}0"), _sealed(graph, JobPast(started_ms)))
+            sealed = _sealed(graph, JobPast(started_ms), self._host)
+            self._files.create(join(partial, f"{_GRAPH}0"), sealed)
             self._files.rename(partial, self._path(graph.job_id))
         except FlowyarnError:
             if not self._settled(partial, self._path(graph.job_id)):
@@ -159,7 +164,7 @@ class JobStore:
             restarts: The number of restarts. Must be higher than in any earlier call for this job.
             past: The job's start time and failure history.
         """
-        job_id, sealed = graph.job_id, _sealed(graph, past)
+        job_id, sealed = graph.job_id, _sealed(graph, past, self._host)
         self._add(f"{_GRAPH}{job_id}", sealed, self._path(job_id, f"{_GRAPH}{restarts}"))
         for number in _numbers(self._files.names(self._path(job_id)), _GRAPH)[:-1]:
             self._remove(self._path(job_id, f"{_GRAPH}{number}"))
@@ -251,7 +256,8 @@ class JobStore:
         end, archive = None, ""
         if _END in names:
             end, archive = _end(self._files.read(join(path, _END)), path)
-        return StoredJob(job.graph, restarts[-1], end, past, archive, _NEW not in names)
+        has_run = _NEW not in names
+        return StoredJob(job.graph, restarts[-1], end, past, archive, has_run, job.job_manager_host)
 
     def read_blobs(self, job_id: str) -> dict[str, bytes]:
         """Return the blobs of a job that is being recovered, by SHA-256 digest.
@@ -281,12 +287,13 @@ def _zipped(blobs: Mapping[str, bytes]) -> bytes:
     return file.getvalue()
 
 
-def _sealed(graph: graph_pb.JobGraph, past: JobPast) -> bytes:
+def _sealed(graph: graph_pb.JobGraph, past: JobPast, host: str) -> bytes:
     job = pb.PersistedJob(
         graph=graph,
         started_ms=past.started_ms,
         failures=[pb.FailureRecord(**asdict(failure)) for failure in past.failures],
         restart_causes=[pb.FailureRecord(**asdict(cause)) for cause in past.restart_causes],
+        job_manager_host=host,
     )
     data = job.SerializeToString()
     return _MAGIC + hashlib.sha256(data).digest() + data

@@ -24,7 +24,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from flowyarn.system.tcp import PROBE_INTERVAL_MAX_S, TCP_RTO_MAX_MS
+from flowyarn.system.tcp import INFO_BYTES, PROBE_INTERVAL_MAX_S, TCP_RTO_MAX_MS, ConnectionState
 
 #: The time without an acknowledgment after which a connection is closed, in seconds.
 TIMEOUT_S: Final = 10
@@ -90,7 +90,11 @@ def _set_timeout(libc: ctypes.CDLL, descriptor: int, timeout_s: float) -> None:
     current_ms = int.from_bytes(current, sys.byteorder)
     if current_ms not in (0, timeout_ms, _SUSPENDED_MS):
         return  # the socket's owner has its own timeout
-    if _is_sending_to_live_peer(libc, descriptor):
+    info = _get_option(libc, descriptor, socket.IPPROTO_TCP, socket.TCP_INFO, INFO_BYTES)
+    state = ConnectionState.parse(info)
+    if state.is_established and state.has_timed_out(timeout_s):
+        timeout_ms = 1  # the kernel restarts its timeout when an idle connection sends a request
+    elif not state.is_unanswered and _has_queued_data(libc, descriptor):
         timeout_ms = _SUSPENDED_MS
     options = [(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)]
     if not current_ms:  # setting these options again would restart the keepalive timer
@@ -106,18 +110,16 @@ def _set_timeout(libc: ctypes.CDLL, descriptor: int, timeout_s: float) -> None:
         libc.setsockopt(descriptor, level, option, ctypes.byref(number), ctypes.sizeof(number))
 
 
-def _is_sending_to_live_peer(libc: ctypes.CDLL, descriptor: int) -> bool:
+def _has_queued_data(libc: ctypes.CDLL, descriptor: int) -> bool:
     queued = ctypes.c_int()
     libc.ioctl(descriptor, _SIOCOUTQ, ctypes.byref(queued))
-    _, _, retransmissions, probes = _get_option(
-        libc, descriptor, socket.IPPROTO_TCP, socket.TCP_INFO
-    )
-    # One unanswered packet may still be in flight.
-    return queued.value > 0 and max(retransmissions, probes) < 2
+    return queued.value > 0
 
 
-def _get_option(libc: ctypes.CDLL, descriptor: int, level: int, option: int) -> bytes:
-    """Return the first four bytes of a socket option, which are zero after an error."""
-    value = ctypes.create_string_buffer(4)
+def _get_option(
+    libc: ctypes.CDLL, descriptor: int, level: int, option: int, size: int = 4
+) -> bytes:
+    """Return the first `size` bytes of a socket option, which are zero after an error."""
+    value = ctypes.create_string_buffer(size)
     libc.getsockopt(descriptor, level, option, value, ctypes.byref(ctypes.c_uint(len(value))))
     return value.raw

@@ -14,7 +14,7 @@ import socket
 import struct
 import sys
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 #: The longest interval between two probes or retransmissions, in seconds. It bounds the time until
 #: data flows again after an outage.
@@ -30,12 +30,42 @@ _KERNEL_TIMEOUT_MS: Final = 6 * 3600 * 1000
 #: The largest value of `TCP_KEEPCNT` that Linux accepts.
 _PROBES_MAX: Final = 127
 
-#: These fields of Linux's `struct tcp_info`: the unanswered retransmissions and probes, and the
-#: milliseconds since the last data and the last acknowledgment arrived.
-_INFO: Final = struct.Struct("=2xBB48xII")
+#: These fields of Linux's `struct tcp_info`: the state, the unanswered retransmissions and probes,
+#: and the milliseconds since the last data and the last acknowledgment arrived.
+_INFO: Final = struct.Struct("=BxBB48xII")
+INFO_BYTES: Final = _INFO.size
+_ESTABLISHED: Final = 1
 
 #: The time in seconds between checks of a silent connection that has too few unanswered packets.
 _RECHECK_S: Final = 0.5
+
+
+class ConnectionState(NamedTuple):
+    """What Linux knows about the peer of a TCP connection.
+
+    Attributes:
+        is_established: Whether the connection is open in both directions.
+        is_unanswered: Whether several probes or retransmissions in a row are unanswered. A single
+            one may still be in flight.
+        silent_s: The time since the peer last sent data or an acknowledgment.
+    """
+
+    is_established: bool
+    is_unanswered: bool
+    silent_s: float
+
+    @classmethod
+    def parse(cls, info: bytes) -> ConnectionState:
+        """Read the first `INFO_BYTES` bytes of the socket option `TCP_INFO`."""
+        state, retransmissions, probes, since_data_ms, since_ack_ms = _INFO.unpack(info)
+        silent_s = min(since_data_ms, since_ack_ms) / 1000
+        return cls(state == _ESTABLISHED, max(retransmissions, probes) >= 2, silent_s)
+
+    def has_timed_out(self, timeout_s: float) -> bool:
+        """Return whether the peer's host has not answered for `timeout_s`."""
+        # Silence alone proves nothing, because an older kernel probes a closed receive window only
+        # every two minutes.
+        return self.is_unanswered and self.silent_s >= timeout_s
 
 
 class ProbedSocket(Protocol):
@@ -74,11 +104,5 @@ def seconds_to_timeout(sock: ProbedSocket, timeout_s: float) -> float:
     """
     if sys.platform != "linux":
         return timeout_s
-    info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)
-    retransmissions, probes, since_data_ms, since_ack_ms = _INFO.unpack(info)
-    left_s: float = timeout_s - min(since_data_ms, since_ack_ms) / 1000
-    # Silence alone is not enough, because an older kernel probes a closed receive window only
-    # every two minutes. One unanswered packet may still be in flight.
-    if left_s <= 0 and max(retransmissions, probes) >= 2:
-        return 0.0
-    return max(left_s, _RECHECK_S)
+    state = ConnectionState.parse(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, INFO_BYTES))
+    return 0.0 if state.has_timed_out(timeout_s) else max(timeout_s - state.silent_s, _RECHECK_S)

@@ -113,7 +113,8 @@ class StallJudge:
         If a probe whose route had the fault was stalled too, the limit applies from its recovery.
         """
         stall = Stall(fault, end - start, self.limit_s(fault))
-        if not stall.is_too_long:
+        # A probe never replaces an evicted connection, so its stall says nothing about the server.
+        if not stall.is_too_long or fault.is_permanent:
             return stall
         for probe in self.probes:
             if probe.is_affected_by(fault):

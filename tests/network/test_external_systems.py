@@ -35,6 +35,20 @@ with socket.create_connection((host, port)) as connection:
     connection.recv(1)
 """
 
+LATE_CLIENT = """
+import socket, sys, time
+from flowyarn.system.dead_connections import TIMEOUT_S, detect_dead_connections
+detect_dead_connections([sys.argv[1]])
+started = time.monotonic()
+connection = socket.create_connection(sys.argv[1].split(":"))
+time.sleep(0.8 * TIMEOUT_S)
+connection.send(b"request")
+try:
+    connection.recv(1)
+except TimeoutError:
+    print(time.monotonic() - started)
+"""
+
 SENDING_CLIENT = WAITING_CLIENT.replace(
     "    connection.recv(1)\n", "    while True: connection.sendall(bytes(1 << 20))\n"
 )
@@ -56,6 +70,20 @@ def test_connection_times_out_if_it_is_dropped_but_not_if_the_server_is_slow() -
                 process.wait(DEADLINE_S)
         assert log.read_text().startswith("b'x'")
         assert "Connection timed out" in log.read_text()
+
+
+@pytest.mark.extended
+def test_request_on_a_dropped_connection_does_not_restart_its_timeout() -> None:
+    with Network(["client", "server"]) as network:
+        client, server = network["client"], network["server"]
+        with server.entered(), socket.create_server((server.address, 0)) as listener:
+            listener.settimeout(DEADLINE_S)
+            address = f"server:{listener.getsockname()[1]}"
+            process = client.start(["python", "-c", LATE_CLIENT, address], "log")
+            with listener.accept()[0]:
+                hosts.drop_connections(*client.connections_to(server))
+                process.wait(DEADLINE_S)
+        assert TIMEOUT_S <= float((client.directory / "log").read_text()) < 1.5 * TIMEOUT_S
 
 
 @pytest.mark.extended

@@ -287,7 +287,7 @@ OF_STATE: dict[str, dict[str, Any]] = {
                 **ENDED,
                 # These separate fields replace Flink's "serialized-throwable", a Java object.
                 "failure-cause": {"class": str, "stack-trace": str, "message": str}
-                | {"traceback": str, "task": str, "detail": str, "hint": str},
+                | {"traceback": str, "task": str, "host": str, "detail": str, "hint": str},
             },
         },
         f"{_V}/backpressure": {"status": str},

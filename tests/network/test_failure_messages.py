@@ -69,7 +69,7 @@ def test_partition_and_kill_have_different_messages_and_hints() -> None:
         first, second = cluster.task_managers
         [control] = first.connections_to(master)
         with partition(first, master):
-            info = await_info(job, "was lost")
+            info = await_info(job, "on tm1 was lost")
         assert re.search(r"on tm1 was lost: it was unreachable, silent for \d+ s", info)
         assert (
             f"control connection from tm1 ({first.address}:{control.port}) to the JobManager on "
@@ -82,7 +82,8 @@ def test_partition_and_kill_have_different_messages_and_hints() -> None:
         info = await_info(job, "on tm2 was lost")
         assert "Hint: the process was probably killed or has crashed" in info
         assert "memory" not in info
-        assert re.search(r"job restarting .* host=tm2 cause=", cluster.log(master))
+        # The first report of the loss can also be the broken data connection on the other host.
+        assert re.search(r"job restarting .* host=tm[12] cause=", cluster.log(master))
 
 
 @pytest.mark.extended
@@ -91,7 +92,7 @@ def test_web_ui_shows_the_host_and_the_hint_of_a_partition() -> None:
     with HostCluster(options={"security.ssl.rest.enabled": "false"}) as cluster:
         job, master = running_job(cluster), cluster.job_manager
         with partition(cluster.task_managers[0], master):
-            await_info(job, "was lost")
+            await_info(job, "on tm1 was lost")
         url = re.findall(r"http://\S+", cluster.flow("web"))[0]
         with cluster.network.switch.entered(), chromium() as browser:
             browser.open(url.replace(master.name, master.address))

@@ -41,7 +41,7 @@ _RECHECK_S: Final = 0.5
 
 
 class ConnectionState(NamedTuple):
-    """What Linux knows about the peer of a TCP connection.
+    """The kernel's view of the peer of a TCP connection.
 
     Attributes:
         is_established: Whether the connection is open in both directions.

@@ -83,7 +83,10 @@ def test_partition_and_kill_have_different_messages_and_hints() -> None:
         assert "Hint: the process was probably killed or has crashed" in info
         assert "memory" not in info
         # The first report of the loss can also be the broken data connection on the other host.
-        assert re.search(r"job restarting .* host=tm[12] cause=", cluster.log(master))
+        restart = re.findall(r"job restarting .*", cluster.log(master))[-1]
+        assert re.search(
+            r"host=tm2 cause=TaskManagerLost|host=tm1 cause=DataConnectionError.* to tm2 ", restart
+        )
 
 
 @pytest.mark.extended

@@ -13,7 +13,6 @@ such as a broker that throttles its client, so the thread suspends the timeout i
 
 from __future__ import annotations
 
-import ctypes
 import functools
 import os
 import socket
@@ -21,10 +20,10 @@ import sys
 import threading
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import Final
 
-from flowyarn.system.tcp import INFO_BYTES, PROBE_INTERVAL_MAX_S, TCP_RTO_MAX_MS, ConnectionState
+from flowyarn.system.native_sockets import NativeSocket, sockets_to
+from flowyarn.system.tcp import PROBE_INTERVAL_MAX_S, TCP_RTO_MAX_MS, ConnectionState
 
 #: The time without an acknowledgment after which a connection is closed, in seconds.
 TIMEOUT_S: Final = 10
@@ -32,10 +31,6 @@ TIMEOUT_S: Final = 10
 _SCAN_INTERVAL_S: Final = 1.0
 #: Unrelated clients in the same process use these ports too.
 _WEB_PORTS: Final = frozenset({80, 443})
-#: Unlike `getpeername`, this option also works while a socket is connecting.
-_SO_PEERNAME: Final = 28
-#: The ioctl that returns the number of unsent and unacknowledged bytes.
-_SIOCOUTQ: Final = 0x5411
 #: The value of a suspended timeout. Unlike 0, it shows that this module has set the option.
 _SUSPENDED_MS: Final = 2**31 - 1
 
@@ -64,62 +59,27 @@ def _start_thread(pid: int) -> None:
 
 
 def _scan() -> None:
-    # Python's socket objects would need a duplicate of each descriptor, and closing the duplicate
-    # of a file releases the process's locks on that file. The calls do not block, so they keep the
-    # GIL instead of waiting for it again after each descriptor.
-    libc = ctypes.PyDLL(None)
     while True:
         time.sleep(_SCAN_INTERVAL_S)
-        with suppress(OSError):  # for example, the process has run out of descriptors
-            for descriptor in map(int, os.listdir("/proc/self/fd")):
-                if (port := _peer_port(libc, descriptor)) in _timeouts_s_by_port:
-                    _set_timeout(libc, descriptor, _timeouts_s_by_port[port])
+        for sock in sockets_to(_timeouts_s_by_port):
+            _set_timeout(sock, _timeouts_s_by_port[sock.peer_port])
 
 
-def _peer_port(libc: ctypes.CDLL, descriptor: int) -> int | None:
-    # IPv4 and IPv6 addresses both start with the family and the port.
-    address = _get_option(libc, descriptor, socket.SOL_SOCKET, _SO_PEERNAME)
-    if int.from_bytes(address[:2], sys.byteorder) not in (socket.AF_INET, socket.AF_INET6):
-        return None
-    return int.from_bytes(address[2:], "big")
-
-
-def _set_timeout(libc: ctypes.CDLL, descriptor: int, timeout_s: float) -> None:
+def _set_timeout(sock: NativeSocket, timeout_s: float) -> None:
     timeout_ms = min(int(timeout_s * 1000), _SUSPENDED_MS)
-    current = _get_option(libc, descriptor, socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+    current = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 4)
     current_ms = int.from_bytes(current, sys.byteorder)
     if current_ms not in (0, timeout_ms, _SUSPENDED_MS):
         return  # the socket's owner has its own timeout
-    info = _get_option(libc, descriptor, socket.IPPROTO_TCP, socket.TCP_INFO, INFO_BYTES)
-    state = ConnectionState.parse(info)
+    state = ConnectionState.of(sock)
     if state.is_established and state.has_timed_out(timeout_s):
         timeout_ms = 1  # the kernel restarts its timeout when an idle connection sends a request
-    elif not state.is_unanswered and _has_queued_data(libc, descriptor):
+    elif not state.is_unanswered and sock.queued_bytes():
         timeout_ms = _SUSPENDED_MS
-    options = [(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)]
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
     if not current_ms:  # setting these options again would restart the keepalive timer
         interval_s = max(1, min(int(timeout_s / 5), PROBE_INTERVAL_MAX_S))
-        options += [
-            (socket.IPPROTO_TCP, TCP_RTO_MAX_MS, interval_s * 1000),
-            (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TIMEOUT_S // 2),
-            (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
-            (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        ]
-    for level, option, value in options:
-        number = ctypes.c_int(value)
-        libc.setsockopt(descriptor, level, option, ctypes.byref(number), ctypes.sizeof(number))
-
-
-def _has_queued_data(libc: ctypes.CDLL, descriptor: int) -> bool:
-    queued = ctypes.c_int()
-    libc.ioctl(descriptor, _SIOCOUTQ, ctypes.byref(queued))
-    return queued.value > 0
-
-
-def _get_option(
-    libc: ctypes.CDLL, descriptor: int, level: int, option: int, size: int = 4
-) -> bytes:
-    """Return the first `size` bytes of a socket option, which are zero after an error."""
-    value = ctypes.create_string_buffer(size)
-    libc.getsockopt(descriptor, level, option, value, ctypes.byref(ctypes.c_uint(len(value))))
-    return value.raw
+        sock.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, interval_s * 1000)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TIMEOUT_S // 2)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -33,7 +33,6 @@ _PROBES_MAX: Final = 127
 #: These fields of Linux's `struct tcp_info`: the state, the unanswered retransmissions and probes,
 #: and the milliseconds since the last data and the last acknowledgment arrived.
 _INFO: Final = struct.Struct("=BxBB48xII")
-INFO_BYTES: Final = _INFO.size
 _ESTABLISHED: Final = 1
 
 #: The time in seconds between checks of a silent connection that has too few unanswered packets.
@@ -55,8 +54,9 @@ class ConnectionState(NamedTuple):
     silent_s: float
 
     @classmethod
-    def parse(cls, info: bytes) -> ConnectionState:
-        """Read the first `INFO_BYTES` bytes of the socket option `TCP_INFO`."""
+    def of(cls, sock: ProbedSocket) -> ConnectionState:
+        """Read the state of a socket on Linux."""
+        info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)
         state, retransmissions, probes, since_data_ms, since_ack_ms = _INFO.unpack(info)
         silent_s = min(since_data_ms, since_ack_ms) / 1000
         return cls(state == _ESTABLISHED, max(retransmissions, probes) >= 2, silent_s)
@@ -75,8 +75,12 @@ class ProbedSocket(Protocol):
         """Return the value of a socket option."""
         ...
 
+    def setsockopt(self, level: int, name: int, value: int, /) -> None:
+        """Set an integer socket option."""
+        ...
 
-def enable_probes(sock: socket.socket, timeout_s: float) -> None:
+
+def enable_probes(sock: ProbedSocket, timeout_s: float) -> None:
     """Make the kernel probe an idle connection often enough to detect a loss in `timeout_s`."""
     # Shorter intervals are not better. While a host has no route, Linux drops a connection after 15
     # probes, whatever the timeout.
@@ -104,5 +108,5 @@ def seconds_to_timeout(sock: ProbedSocket, timeout_s: float) -> float:
     """
     if sys.platform != "linux":
         return timeout_s
-    state = ConnectionState.parse(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, INFO_BYTES))
+    state = ConnectionState.of(sock)
     return 0.0 if state.has_timed_out(timeout_s) else max(timeout_s - state.silent_s, _RECHECK_S)

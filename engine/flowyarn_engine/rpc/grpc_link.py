@@ -21,7 +21,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import socket
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -37,6 +36,7 @@ from flowyarn.errors import (
 )
 from flowyarn.system import tcp
 from flowyarn.system.addresses import host_and_port
+from flowyarn.system.native_sockets import sockets_to
 from flowyarn.version import __version__
 from flowyarn_engine.rpc import auth
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -472,26 +472,13 @@ async def connect(
 def _enable_probes(peer: str, registered: pb.Registered) -> None:
     """Make the connection to `peer` resume within seconds when a network outage ends.
 
-    gRPC has no option for the retransmission interval and does not expose its sockets. The socket
-    is found among the process's file descriptors by the port in `peer`.
+    gRPC has no option for the retransmission interval, so its socket is found by the port.
     """
     port = peer.rpartition(":")[2]
     if peer.startswith("unix:") or not port.isdigit():
         return
-    for descriptor in os.listdir("/dev/fd"):
-        with contextlib.suppress(OSError), _borrowed(int(descriptor)) as sock:
-            if sock.family != socket.AF_UNIX and sock.getpeername()[1:2] == (int(port),):
-                tcp.enable_probes(sock, registered.heartbeat_timeout_ms / 1000)
-
-
-@contextlib.contextmanager
-def _borrowed(descriptor: int) -> Iterator[socket.socket]:
-    """Yield a socket object that leaves `descriptor` open."""
-    sock = socket.socket(fileno=descriptor)
-    try:
-        yield sock
-    finally:
-        sock.detach()
+    for sock in sockets_to({int(port)}):
+        tcp.enable_probes(sock, registered.heartbeat_timeout_ms / 1000)
 
 
 async def _client_handshake(call: Any, secret: bytes) -> tuple[str, str]:

@@ -430,7 +430,7 @@ class Properties:
         )
         if strategy == "none" and job_id not in self.world.disconnected_jobs:
             require(
-                failure.error_class != "ClusterError",
+                failure.error_class != "DataConnectionError",
                 f"job {job_id} reports a lost peer instead of the root cause",
             )
             # (What made it go back to its former parallelism did not make it fail.)
@@ -440,7 +440,7 @@ class Properties:
                 if failure not in master.failures.restart_causes
             ]
             history = [record.failure.message for record in failures]
-            primary = [r for r in failures if r.failure.error_class != "ClusterError"]
+            primary = [r for r in failures if r.failure.error_class != "DataConnectionError"]
             require(
                 bool(primary) and primary[0].failure.message == failure.message,
                 f"job {job_id}: {failure.message!r} is not the first of {history}",

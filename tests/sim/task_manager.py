@@ -138,7 +138,7 @@ class Task:
     def lost_peer(self, peer: Task, problem: str = "is gone") -> None:
         """Fail because the data connection to `peer` has ended."""
         reason = pb.Failure(
-            error_class="ClusterError",
+            error_class="DataConnectionError",
             message=f"peer of {self.id} {problem}",
             peer=peer.slot.manager.name,
         )

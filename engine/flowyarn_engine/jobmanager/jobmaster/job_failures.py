@@ -1,8 +1,7 @@
 """The exception history of a job and the selection of its root cause.
 
 A task that loses the connection to a peer reports a failure, but the peer's own failure is more
-informative. Such a secondary failure (see SECONDARY) is the root cause only until a primary failure
-is reported.
+informative. Such a secondary failure is the root cause only until a primary failure is reported.
 """
 
 from __future__ import annotations
@@ -12,15 +11,12 @@ import re
 from msgspec.structs import replace
 
 from flowyarn.common.job_status import JobStatus
-from flowyarn.errors import InputLostError
+from flowyarn.errors import DataConnectionError, InputLostError
 from flowyarn_engine.checkpoint.messages import FailJob
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, ExecutionVertex
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The error classes reported by a task that lost its connection to another task. Such an error is
-#: treated as a consequence of another failure, unless its traceback contains user code.
-SECONDARY = frozenset({"ClusterError", "DataConnectionError"})
 #: A slot failure is attributed to the end of its TaskManager's container if it precedes the loss of
 #: the TaskManager by at most this time (ms). The time covers the wait for the exit status.
 SAME_EXIT_MS = 15_000
@@ -64,8 +60,8 @@ class JobFailures:
     def explain(self, record: FailureRecord, status: JobStatus) -> None:
         """Make `record` the root cause if it explains the current root cause.
 
-        This applies if the current root cause is only a lost connection between tasks (`SECONDARY`)
-        and `record` is a different kind of failure.
+        This applies if the current root cause is only a lost connection between tasks and `record`
+        is a different kind of failure.
         """
         root = self.root
         if status not in (JobStatus.FAILING, JobStatus.RESTARTING) or root is None:
@@ -177,4 +173,5 @@ def raised_at(reason: pb.Failure) -> str:
 
 
 def _is_secondary(reason: pb.Failure) -> bool:
-    return reason.error_class in SECONDARY and not reason.traceback
+    """Return whether a task only lost its connection to another task, outside of user code."""
+    return reason.error_class == DataConnectionError.__name__ and not reason.traceback

@@ -33,6 +33,8 @@ _SCAN_INTERVAL_S: Final = 1.0
 _WEB_PORTS: Final = frozenset({80, 443})
 #: The value of a suspended timeout. Unlike 0, it shows that this module has set the option.
 _SUSPENDED_MS: Final = 2**31 - 1
+#: The value that makes the kernel close a connection instead of sending the next packet again.
+_EXPIRED_MS: Final = 1
 
 _timeouts_s_by_port: dict[int, float] = {}
 
@@ -69,12 +71,15 @@ def _set_timeout(sock: NativeSocket, timeout_s: float) -> None:
     timeout_ms = min(int(timeout_s * 1000), _SUSPENDED_MS)
     current = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 4)
     current_ms = int.from_bytes(current, sys.byteorder)
-    if current_ms not in (0, timeout_ms, _SUSPENDED_MS):
+    if current_ms not in (0, timeout_ms, _SUSPENDED_MS, _EXPIRED_MS):
         return  # the socket's owner has its own timeout
     state = ConnectionState.of(sock)
     if state.is_established and state.has_timed_out(timeout_s):
-        timeout_ms = 1  # the kernel restarts its timeout when an idle connection sends a request
-    elif not state.is_unanswered and sock.queued_bytes():
+        # The kernel restarts its timeout when an idle connection sends a request.
+        timeout_ms = _EXPIRED_MS
+    elif not state.is_retransmitting and sock.queued_bytes():
+        # This includes a closed window whose probes are unanswered. The kernel would count from
+        # the time at which the window closed, and disconnect during a short outage.
         timeout_ms = _SUSPENDED_MS
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
     if not current_ms:  # setting these options again would restart the keepalive timer

@@ -46,11 +46,13 @@ class ConnectionState(NamedTuple):
         is_established: Whether the connection is open in both directions.
         is_unanswered: Whether several probes or retransmissions in a row are unanswered. A single
             one may still be in flight.
+        is_retransmitting: Whether several retransmissions in a row are unanswered.
         silent_s: The time since the peer last sent data or an acknowledgment.
     """
 
     is_established: bool
     is_unanswered: bool
+    is_retransmitting: bool
     silent_s: float
 
     @classmethod
@@ -59,7 +61,8 @@ class ConnectionState(NamedTuple):
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)
         state, retransmissions, probes, since_data_ms, since_ack_ms = _INFO.unpack(info)
         silent_s = min(since_data_ms, since_ack_ms) / 1000
-        return cls(state == _ESTABLISHED, max(retransmissions, probes) >= 2, silent_s)
+        is_unanswered = max(retransmissions, probes) >= 2
+        return cls(state == _ESTABLISHED, is_unanswered, retransmissions >= 2, silent_s)
 
     def has_timed_out(self, timeout_s: float) -> bool:
         """Return whether the peer's host has not answered for `timeout_s`."""

@@ -49,6 +49,19 @@ except TimeoutError:
     print(time.monotonic() - started)
 """
 
+EXPIRED_CLIENT = """
+import socket, sys, time
+from flowyarn.system.dead_connections import TIMEOUT_S, detect_dead_connections
+connection = socket.create_connection(sys.argv[1].split(":"))
+option = (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+connection.setsockopt(*option, 1)  # what a scan sets after the timeout
+detect_dead_connections([sys.argv[1]])
+deadline = time.monotonic() + TIMEOUT_S
+while connection.getsockopt(*option) != TIMEOUT_S * 1000:
+    assert time.monotonic() < deadline
+    time.sleep(0.05)
+"""
+
 SENDING_CLIENT = WAITING_CLIENT.replace(
     "    connection.recv(1)\n", "    while True: connection.sendall(bytes(1 << 20))\n"
 )
@@ -103,6 +116,35 @@ def test_server_that_stops_reading_is_disconnected_only_once_it_is_unreachable()
                 hosts.drop_connections(*client.connections_to(server))
                 process.wait(DEADLINE_S)
         assert "Connection timed out" in log.read_text()
+
+
+@pytest.mark.extended
+def test_server_that_stops_reading_stays_connected_through_a_short_outage() -> None:
+    timeout_s = 9
+    program = SENDING_CLIENT.replace("TIMEOUT_S = 2", f"TIMEOUT_S = {timeout_s}")
+    with Network(["client", "server"]) as network:
+        client, server = network["client"], network["server"]
+        with server.entered(), socket.create_server((server.address, 0)) as listener:
+            listener.settimeout(DEADLINE_S)
+            address = f"server:{listener.getsockname()[1]}"
+            process = client.start(["python", "-c", program, address], "log")
+            with listener.accept()[0] as connection:
+                connection.send(b"x")
+                time.sleep(timeout_s)  # the window stays closed for the whole timeout
+                with hosts.partition(client, server):
+                    time.sleep(timeout_s / 2)
+                time.sleep(2)  # the next scan and the next probe pass
+                assert process.poll() is None, (client.directory / "log").read_text()
+
+
+@pytest.mark.extended
+def test_expired_timeout_is_reset_if_the_server_answers_before_the_kernel_applies_it() -> None:
+    with Network(["client", "server"]) as network:
+        client, server = network["client"], network["server"]
+        with server.entered(), socket.create_server((server.address, 0)) as listener:
+            address = f"server:{listener.getsockname()[1]}"
+            process = client.start(["python", "-c", EXPIRED_CLIENT, address], "log")
+            assert process.wait(DEADLINE_S) == 0, (client.directory / "log").read_text()
 
 
 @pytest.fixture

@@ -52,7 +52,8 @@ def broken_connections_are_not_counted(original: Any, self: JobHosts, root: Any)
 
 @plant(JobMaster, "_slots_lost")
 def slots_that_do_not_start_are_not_counted(original: Any, self: JobMaster, event: Any) -> None:
-    original(self, replace(event, host=""))
+    event.reason.location = ""
+    original(self, event)
 
 
 @plant(HostExclusions, "_failed")

@@ -564,7 +564,7 @@ class ControlPlane:
                 arrived = jobs.SlotArrived(command.resource_id, command.host, command.offer, at_ms)
                 self._to_job(command.job_id, arrived)
             case resources.SlotsGone():
-                lost = jobs.SlotsLost(command.allocation_ids, command.reason, at_ms, command.host)
+                lost = jobs.SlotsLost(command.allocation_ids, command.reason, at_ms)
                 self._to_job(command.job_id, lost)
             case resources.FailRequests():
                 timed_out = jobs.SlotsTimedOut(command.reason, at_ms, command.blocks_others)

@@ -129,13 +129,8 @@ class JobFailures:
             failure.hint = "; ".join(filter(None, (failure.hint, hint)))
 
 
-def record_of(
-    reason: pb.Failure, at_ms: int, subtask: ExecutionVertex | None, host: str = ""
-) -> FailureRecord:
-    """Create an exception history entry for a failure and the affected subtask, if any.
-
-    `host` is the host of the subtask's slot, in case the subtask has not been deployed yet.
-    """
+def record_of(reason: pb.Failure, at_ms: int, subtask: ExecutionVertex | None) -> FailureRecord:
+    """Create an exception history entry for a failure and the affected subtask, if any."""
     if subtask is None:
         return FailureRecord(reason, at_ms, reason.task, host=reason.location)
     current = subtask.current
@@ -144,7 +139,7 @@ def record_of(
         at_ms,
         reason.task or subtask.task_name,
         current.resource_id,
-        current.host or host or reason.location,
+        current.host or reason.location,  # an attempt has no host until it is deployed
         current.attempt,
     )
 

@@ -502,7 +502,7 @@ class JobMaster:
                 self._commands += self._operator_events.notify_failed(subtask)
             failed += self._slots.lost(allocation_id, event.reason, event.at_ms)
         if failed:
-            self._failed(record_of(event.reason, event.at_ms, failed[0], event.host), failed)
+            self._failed(record_of(event.reason, event.at_ms, failed[0]), failed)
         self._settle(event.at_ms)
 
     def _task_reported(self, event: TaskReported) -> None:

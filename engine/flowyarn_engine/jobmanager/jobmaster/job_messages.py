@@ -72,12 +72,11 @@ class SlotArrived(Struct, frozen=True):
 
 
 class SlotsLost(Struct, frozen=True):
-    """One or more slots on `host` were lost or rejected for the same reason."""
+    """One or more slots were lost or rejected for the same reason, which names their host."""
 
     allocation_ids: tuple[str, ...]
     reason: pb.Failure
     at_ms: int
-    host: str = ""
 
 
 class TaskReported(Struct, frozen=True):

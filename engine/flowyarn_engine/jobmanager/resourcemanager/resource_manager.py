@@ -138,12 +138,11 @@ class OfferSlot(Struct, frozen=True):
 
 
 class SlotsGone(Struct, frozen=True):
-    """Notify a job that slots on `host` were lost or that their allocation was rejected."""
+    """Notify a job that slots were lost or that their allocation was rejected."""
 
     job_id: str
     allocation_ids: tuple[str, ...]
     reason: pb.Failure
-    host: str = ""
 
 
 class FailRequests(Struct, frozen=True):
@@ -375,8 +374,7 @@ class ResourceManager:
         for allocation_id, allocation in manager.allocations.items():
             if allocation.state is not AllocationState.FREEING:
                 by_job.setdefault(allocation.job_id, []).append(allocation_id)
-        host = manager.info.host
-        return [SlotsGone(job_id, tuple(ids), reason, host) for job_id, ids in by_job.items()]
+        return [SlotsGone(job_id, tuple(ids), reason) for job_id, ids in by_job.items()]
 
     def _renew(self, allocation_ids: Iterable[str]) -> list[ResourceCommand]:
         """Start a new process in each of the given slots, for a job that is restarting.
@@ -442,7 +440,7 @@ class ResourceManager:
             commands.append(TaskManagerIdle(event.resource_id))
         if allocation.state is not AllocationState.FREEING:
             lost = (event.allocation_id,)
-            commands.append(SlotsGone(allocation.job_id, lost, event.reason, manager.info.host))
+            commands.append(SlotsGone(allocation.job_id, lost, event.reason))
         return commands
 
     def _serve(self) -> list[ResourceCommand]:

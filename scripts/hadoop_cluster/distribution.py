@@ -18,6 +18,7 @@ import zipfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from hadoop_cluster.conda import cache_directory
 from hadoop_cluster.errors import HadoopError
 
 #: The default Hadoop release.
@@ -113,7 +114,7 @@ def jars(release: str) -> Path:
     Raises:
         HadoopError: If the jars cannot be downloaded.
     """
-    cache = _cache()
+    cache = cache_directory()
     directory = cache / f"hadoop-{release}"
     if directory.is_dir():
         return directory.resolve()
@@ -128,10 +129,6 @@ def jars(release: str) -> Path:
     return directory.resolve()
 
 
-def _cache() -> Path:
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"
-
-
 def additions(release: str) -> Path:
     """Return the directory of a release's extra libraries, downloading them on first use.
 
@@ -142,7 +139,7 @@ def additions(release: str) -> Path:
     Raises:
         HadoopError: If the libraries cannot be downloaded.
     """
-    directory = _cache() / f"hadoop-{release}-additions"
+    directory = cache_directory() / f"hadoop-{release}-additions"
     with (directory.parent / ".hadoop.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if directory.is_dir():

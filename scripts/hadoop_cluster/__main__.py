@@ -37,7 +37,7 @@ def main(arguments: list[str]) -> int:
 def _run(options: argparse.Namespace) -> int:
     if options.command == "install":
         release = options.release or distribution.RELEASE
-        java, jars = distribution.java_home(), distribution.jars(release)
+        java, jars = distribution.java_home(release), distribution.jars(release)
         distribution.additions(release)
         print(f"Hadoop {release} in {jars}, Java in {java}")
         return 0
@@ -111,7 +111,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _add_release(command: argparse.ArgumentParser) -> None:
-    text = f"Hadoop version, e.g. 3.3.6 (default: {distribution.RELEASE})"
+    text = f"Hadoop version, such as 2.10.2, 3.1.4 or 3.3.6 (default: {distribution.RELEASE})"
     command.add_argument("--release", metavar="VERSION", help=text)
 
 

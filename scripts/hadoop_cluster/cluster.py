@@ -49,7 +49,9 @@ class Cluster:
             HadoopError: If the cluster fails to start.
         """
         start_time = time.monotonic()
-        distribution.java_home()
+        previous = self._home.settings()
+        release = previous.release if previous else distribution.RELEASE
+        distribution.java_home(desired_state.get("release") or release)
         self._home.make()
         with self._locked():
             running = self._daemons.running()
@@ -146,8 +148,12 @@ class Cluster:
                 "KRB5_CONFIG": str(realm.configuration),
                 "KRB5CCNAME": f"FILE:{self._home.path}/run/ticket-{USER}",
             }
+        java = {}
+        if distribution.needs_java_8(settings.release):
+            java["JAVA_HOME"] = str(distribution.java_home(settings.release))
         return {
             **security_variables,
+            **java,
             "HADOOP_HOME": str(self._home.path),
             "HADOOP_CONF_DIR": directory,
             "YARN_CONF_DIR": directory,

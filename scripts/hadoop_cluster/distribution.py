@@ -18,6 +18,7 @@ import zipfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from hadoop_cluster import conda
 from hadoop_cluster.conda import cache_directory
 from hadoop_cluster.errors import HadoopError
 
@@ -41,6 +42,7 @@ _NATIVE, _LIBRARY = "io.trino.hadoop:hadoop-apache:3.3.5-3", "nativelib/Linux-am
 # Open the internals that Hadoop accesses and Java 9 and later encapsulate. Limit JIT compilation,
 # which halves the startup time of these short-lived or idle processes.
 JVM_OPTIONS = (
+    "-XX:+IgnoreUnrecognizedVMOptions",  # Java 8 has no modules to open
     *(
         f"--add-opens=java.base/{package}=ALL-UNNAMED"
         for package in ("java.lang", "java.util", "java.net", "java.nio", "sun.security.util")
@@ -78,14 +80,22 @@ _COMMANDS = {
 }
 
 
-def java_home() -> Path:
-    """Return the home of a Java installation that can run Hadoop.
+def needs_java_8(release: str) -> bool:
+    """Return whether a Hadoop release predates 3.3, the first that runs on later Java versions."""
+    return [int(number) for number in re.findall(r"\d+", release)] < [3, 3]
 
-    The search order is JAVA_HOME, the PATH, and /usr/lib/jvm.
+
+def java_home(release: str = RELEASE) -> Path:
+    """Return the home of a Java installation that can run a Hadoop release.
+
+    The search order is JAVA_HOME, the PATH, and /usr/lib/jvm. A release that needs Java 8 gets
+    conda-forge's build, because current Linux distributions no longer have one.
 
     Raises:
         HadoopError: If no supported Java version is found.
     """
+    if needs_java_8(release):
+        return conda.prefix("java-8", "openjdk=8")
     candidates = []
     if os.environ.get("JAVA_HOME"):
         candidates.append(Path(os.environ["JAVA_HOME"]))
@@ -164,11 +174,14 @@ def additions(release: str) -> Path:
 def write_commands(
     home: Path, configuration: Path, jars: Sequence[Path], java: Path, options: Sequence[str] = ()
 ) -> None:
-    """Write the `yarn`, `hdfs` and `hadoop` scripts to `home`/bin.
+    """Write the `yarn`, `hdfs` and `hadoop` scripts to `home`/bin, and link `java` there.
 
     Args:
         options: JVM options in addition to `JVM_OPTIONS`.
     """
+    # skein's driver runs the first `java` on the PATH, unless JAVA_HOME is set.
+    (home / "bin" / "java").unlink(missing_ok=True)
+    (home / "bin" / "java").symlink_to(java / "bin" / "java")
     for command, classes in _COMMANDS.items():
         cases = "\n".join(
             f"  {name}) {'' if target.startswith('+') else 'shift; '}class={target.lstrip('+')} ;;"

@@ -39,7 +39,7 @@ class Launcher:
     def __init__(self, home: Home, settings: Settings, daemons: Daemons) -> None:
         self._home, self._settings, self._daemons = home, settings, daemons
         self._masters = masters(settings, home.configuration)
-        self._java = distribution.java_home()
+        self._java = distribution.java_home(settings.release)
         self._jars = [distribution.jars(settings.release), distribution.additions(settings.release)]
         self._java_options: tuple[str, ...] = ()
         self._realm = Realm(home)

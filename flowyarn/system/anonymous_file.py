@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+from contextlib import suppress
 from typing import Final
 
 #: The flag of memfd_create(2) that closes the descriptor in programs that this process starts.
@@ -24,7 +25,8 @@ def anonymous_file(name: str) -> int:
         OSError: If the file cannot be created.
     """
     if hasattr(os, "memfd_create"):
-        return os.memfd_create(name, _MFD_CLOEXEC)
+        with suppress(OSError):  # the system call needs Linux 3.17
+            return os.memfd_create(name, _MFD_CLOEXEC)
     import ctypes
 
     memfd_create = getattr(ctypes.CDLL(None), "memfd_create", None)

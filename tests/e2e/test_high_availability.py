@@ -143,17 +143,6 @@ def test_containers_use_the_configured_environment_variables_and_port_ranges(
 
 
 @pytest.mark.extended
-def test_error_identifies_the_node_whose_glibc_is_too_old(user: User) -> None:
-    getconf = user.work / "getconf"
-    getconf.write_text("#!/bin/sh\necho glibc 2.17\n")
-    # Containers cannot access this machine's files, so ship the script.
-    path = "-Dcontainerized.master.env.PATH=.:/usr/bin:/bin"
-    started = user.yarn_session("-d", "-jm", 768, "-t", getconf, path)
-    assert started.returncode == 1
-    assert re.search(r"node \S+ has glibc 2\.17, but .* needs glibc 2\.\d+ for", started.stderr)
-
-
-@pytest.mark.extended
 def test_stopped_job_manager_is_replaced_and_its_job_resumes(user: User) -> None:
     ledger = Ledger(user)
     ledger.run("-Dheartbeat.interval=1s", "-Dheartbeat.timeout=15s")

@@ -291,7 +291,7 @@ class YarnClusterDescriptor:
             environ["HADOOP_USER_NAME"] = self._prepared.hadoop.user
         shipped.check_names(master)
         tags = get(options.YARN_TAGS) or ""
-        check, python = environment.glibc.shell_check(), environment.command
+        python = environment.command
         return ApplicationRequest(
             name=name,
             queue=get(options.YARN_QUEUE),
@@ -302,8 +302,8 @@ class YarnClusterDescriptor:
             archives=frozenset({*environment.files, HADOOP_DIRECTORY})
             | shipped.archives
             | payload.archives,
-            master_script=check + self._master_script(python),
-            task_manager_script=f"{check}exec {python} -m {_TASK_MANAGER} --configDir .",
+            master_script=self._master_script(python),
+            task_manager_script=f"exec {python} -m {_TASK_MANAGER} --configDir .",
             master_environ=self._options.master_variables,
             task_manager_environ=self._options.task_manager_variables,
             environ=environ,

@@ -47,9 +47,6 @@ _MEMORY = re.compile(
 )
 #: Matches skein's version of a memory kill, which contains only the exceeded limit.
 _SKEIN_MEMORY = re.compile(r"exceeding memory limits\.\s*(?P<usage>.*? memory used)?")
-#: Matches the message that a container prints if its node fails the glibc version check in
-#: `flowyarn.deployment.yarn.environment.glibc`.
-_GLIBC = re.compile(r"node \S+ has glibc .*")
 
 _ACCEPT_JSON: Final = {"Accept": "application/json"}
 
@@ -101,8 +98,6 @@ def end_reason(exit_status: int, diagnostics: str) -> str:
         if memory["kind"].lower() == "virtual":
             return f"{_STATUSES[-103]}: {one_line(memory.group())}"
         return f"{_STATUSES[-104]}: {diagnostics[memory.start() : memory.end('physical')]}"
-    if glibc := _GLIBC.search(diagnostics):
-        return glibc.group()
     description = _STATUSES.get(exit_status, _exit_text(exit_status))
     line = one_line(diagnostics)
     return f"{description}: {line}" if line and exit_status in _STATUSES else description
@@ -147,7 +142,7 @@ def _exit_text(exit_status: int) -> str:
 
 def one_line(diagnostics: str) -> str:
     """Return the relevant part of a container's diagnostics as one line, without timestamps."""
-    cause = _MEMORY.search(diagnostics) or _GLIBC.search(diagnostics)
+    cause = _MEMORY.search(diagnostics)
     text = cause.group() if cause else diagnostics
     lines = [_STAMP.sub("", line).strip() for line in text.splitlines()]
     return " ".join(line for line in lines if line)[:REASON_CHARS_MAX]

@@ -21,6 +21,7 @@ from typing import Final
 import flowyarn
 import flowyarn_engine
 from flowyarn.errors import ClusterError
+from flowyarn.system.shipped_glibc import on_same_glibc
 from flowyarn_engine.rpc.versions import PYTHON_VERSION
 from flowyarn_engine.taskmanager.process import allocator
 
@@ -72,7 +73,8 @@ class ZygoteClient:
             ClusterError: If the interpreter cannot be started.
         """
         parent_socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        command = [self.python, "-P", "-m", "flowyarn_engine.taskmanager.process.zygote"]
+        python = on_same_glibc(self.python)
+        command = [*python, "-P", "-m", "flowyarn_engine.taskmanager.process.zygote"]
         libraries = [] if self.python == sys.executable else _library_directories()
         try:
             self._process = subprocess.Popen(

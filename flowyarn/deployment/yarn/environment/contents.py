@@ -16,6 +16,7 @@ from typing import Final
 from flowyarn.client.packaging.archive import Member
 from flowyarn.client.packaging.bytecode import cache_name, compiled
 from flowyarn.deployment.yarn.environment.elf import read_dynamic, runpath_to_rpath, with_rpath
+from flowyarn.deployment.yarn.environment.glibc import glibc_members
 from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch
 
@@ -37,15 +38,20 @@ _SOURCES_PTH: Final = (
 def environment_members(installation: Installation, cache: Path) -> list[Member]:
     """Return the files to pack into the environment archive.
 
-    The archive contains the interpreter, standard library, packages and shared libraries.
+    The archive contains the interpreter, standard library, packages, shared libraries and glibc.
 
     Args:
         installation: The installation to pack.
         cache: The cache directory for compiled bytecode.
     """
     files = {name: Path(path) for name, path in installation.environment.items()}
-    _, libraries = native_files(installation)
-    members = list(_interpreter(installation))
+    binaries = [installation.interpreter, *_binaries(installation.environment)]
+    search = LibrarySearch(installation.interpreter)
+    libraries = search.closure(binaries, installation.site_directories)
+    members = [
+        *_interpreter(installation),
+        *glibc_members([*binaries, *libraries.values(), *_binaries(installation.sources)]),
+    ]
     generated_files = {
         **installation.generated_files,
         f"{installation.packages}/flowyarn-sources.pth": _SOURCES_PTH,
@@ -63,12 +69,8 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
     return members
 
 
-def native_files(installation: Installation) -> tuple[list[Path], dict[str, Path]]:
-    """Return the interpreter and extension modules, and the system libraries that they need."""
-    modules = [Path(path) for name, path in installation.environment.items() if _is_binary(name)]
-    binaries = [installation.interpreter, *modules]
-    search = LibrarySearch(installation.interpreter)
-    return binaries, search.closure(binaries, installation.site_directories)
+def _binaries(files: Mapping[str, str]) -> list[Path]:
+    return [Path(path) for name, path in files.items() if _is_binary(name)]
 
 
 def _standard_library(installation: Installation, files: Mapping[str, Path]) -> dict[str, Path]:

@@ -1,60 +1,90 @@
-"""Detection of the glibc version that a packed environment requires, and the check on the nodes.
+"""The client's glibc, which containers use on nodes whose own glibc is too old.
 
-YARN does not report the glibc version of a node, so each container compares the versions in its
-shell script, before Python starts.
+YARN does not report a node's glibc version, so a shell script in the environment chooses between
+the two each time Python starts. It selects the shipped glibc with arguments of the dynamic loader.
+Unlike LD_LIBRARY_PATH, these do not affect the node's programs that a job starts.
 """
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterable
+import os
+import re
+from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from msgspec import Struct
-
+from flowyarn.client.packaging.archive import Member
 from flowyarn.deployment.yarn.environment.elf import glibc_version
+from flowyarn.system.shipped_glibc import DIRECTORY, LOADER, RUNNER
 
-_FILES_SHOWN: Final = 5
+#: The script that starts the environment's Python, relative to the environment.
+LAUNCHER: Final = "bin/start-python"
 
-# A shell script that fails if the node's glibc is too old. It also writes the error to
-# `glibc.stderr`, because YARN adds log files with "stderr" in their name to the diagnostics of a
-# failed container.
-_CHECK: Final = """\
-glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null) && glibc=${{glibc#glibc }} &&
-if [ "$(printf '%s\\n' {version} "$glibc" | sort -V | head -n 1)" != {version} ]; then
-    echo "error: node $NM_HOST has glibc $glibc, but the Python environment needs glibc" {reason} |
-        tee "${{LOG_DIRS%%,*}}/glibc.stderr" >&2
-    exit 1
-fi
+#: Libraries that are loaded at startup if the loader can do so. Otherwise, a node's library whose
+#: DT_RPATH names the node's library directory would load the node's version, which does not work
+#: with another libc.
+_PRELOADED: Final = (
+    "libdl.so.2", "libpthread.so.0", "libresolv.so.2", "librt.so.1", "libutil.so.1",
+)  # fmt: skip
+_PRELOAD_SINCE: Final = (2, 30)
+#: The parts of glibc share private symbols, so all of them must have the same version.
+_PARTS: Final = (
+    LOADER, *_PRELOADED, "libBrokenLocale.so.1", "libanl.so.1", "libc.so.6", "libm.so.6",
+    "libmvec.so.1", "libnsl.so.1", "libnss_compat.so.2", "libnss_dns.so.2", "libnss_files.so.2",
+    "libnss_hesiod.so.2",
+)  # fmt: skip
+#: Before version 2.34, libc.so.6 is a link to a file with the version in its name.
+_LIBC_DIRECTORY: Final = re.compile(r"/.*/(?=libc(?:\.so\.6|-2\.\d+\.so)\b)")
+#: The compiled-in directory of the modules that convert between character sets.
+_GCONV: Final = re.compile(rb"(/usr/lib[\w/-]*/)gconv")
+
+# A node without `getconf` fails the comparison, and the shipped glibc works there too. Python takes
+# `sys.executable` from __PYVENV_LAUNCHER__ and then removes that variable.
+_LAUNCHER: Final = """\
+#!/bin/sh
+case $0 in /*) self=$0 ;; *) self=$PWD/$0 ;; esac
+version=$(getconf GNU_LIBC_VERSION 2>/dev/null)
+minor=${{version#glibc 2.}}
+[ "${{minor%%.*}}" -ge {minor} ] 2>/dev/null && exec "${{self%/*}}/python" "$@"
+__PYVENV_LAUNCHER__=$self exec "${{self%/*}}/../{runner}" "${{self%/*}}/python" "$@"
+"""
+_RUNNER: Final = """\
+#!/bin/sh
+exec "${{0%/*}}/{loader}" --library-path "${{0%/*}}:${{0%/*}}/../lib"{preload} "$@"
 """
 
 
-class GlibcRequirement(Struct, frozen=True):
-    """The minimum glibc version that the shipped binaries require.
+def glibc_files() -> dict[str, str]:
+    """Return the paths of the glibc that this process uses, by their names in the environment.
 
-    `files` names some of the binaries that need this version, for the error message.
+    The result is empty if the C library is not glibc.
     """
-
-    version: str = ""
-    files: tuple[str, ...] = ()
-
-    def shell_check(self) -> str:
-        """Return shell commands that fail with an explanation on a node with an older glibc."""
-        if not self.version:
-            return ""
-        reason = (
-            f"{self.version} for {', '.join(self.files)}. Submit from a machine with the nodes' "
-            "operating system, or see 'Nodes with an older glibc' in the YARN guide."
-        )
-        return _CHECK.format(version=self.version, reason=shlex.quote(reason))
+    mapped = _LIBC_DIRECTORY.findall(Path("/proc/self/maps").read_text())
+    paths = {name: os.path.join(directory, name) for directory in mapped[:1] for name in _PARTS}
+    return {f"{DIRECTORY}/{name}": path for name, path in paths.items() if os.path.exists(path)}
 
 
-def glibc_requirement(binaries: Iterable[Path]) -> GlibcRequirement:
-    """Return the combined glibc requirement of the binaries."""
-    versions = {path: glibc_version(path) for path in binaries}
-    highest = max(versions.values(), default=())
-    names = list(dict.fromkeys(path.name for path in versions if versions[path] == highest))
-    if len(names) > _FILES_SHOWN:
-        names[_FILES_SHOWN:] = [f"{len(names) - _FILES_SHOWN} more files"]
-    return GlibcRequirement(".".join(map(str, highest)), tuple(names))
+def glibc_members(binaries: Iterable[Path]) -> Iterator[Member]:
+    """Yield the launcher and the glibc for an environment that contains `binaries`."""
+    files = glibc_files()
+    if not files:
+        yield Member(LAUNCHER, link="python")
+        return
+    required = max((2, 0), *map(glibc_version, binaries))
+    launcher = _LAUNCHER.format(minor=required[1], runner=f"{DIRECTORY}/{RUNNER}")
+    yield Member(LAUNCHER, launcher.encode, executable=True)
+    version = tuple(map(int, re.findall(r"\d+", os.confstr("CS_GNU_LIBC_VERSION") or "")))
+    preload = f" --preload {':'.join(_PRELOADED)}" if version >= _PRELOAD_SINCE else ""
+    runner = _RUNNER.format(loader=LOADER, preload=preload)
+    yield Member(f"{DIRECTORY}/{RUNNER}", runner.encode, executable=True)
+    for name, path in files.items():
+        yield Member(name, partial(_without_gconv, Path(path)), executable=True)
+
+
+def _without_gconv(path: Path) -> bytes:
+    """Return a library that does not find the node's character set modules, which would crash it.
+
+    Python does not need these modules, because it has its own codecs.
+    """
+    return _GCONV.sub(rb"\1.none", path.read_bytes())

@@ -12,7 +12,7 @@ from typing import Final
 
 from flowyarn.deployment.yarn.environment.elf import Dynamic, read_dynamic
 
-#: Libraries that every node must provide: the C library and hardware drivers.
+#: Libraries that are not shipped in `lib`: hardware drivers, and the C library (see `glibc`).
 _PROVIDED_BY_NODE: Final = re.compile(
     r"(ld-linux.*|linux-vdso|lib(c|m|pthread|dl|rt|util|resolv|anl|mvec|nsl|nss_\w+|thread_db"
     r"|BrokenLocale|c_malloc_debug|cuda|nvidia-\S+|GL|EGL|GLX|GLdispatch|OpenGL|drm\S*))\.so\b.*"

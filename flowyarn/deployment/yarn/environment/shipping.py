@@ -9,12 +9,9 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
-
-import msgspec
 
 from flowyarn.client.packaging.archive import FASTEST, ArchiveResult, Member, write_archive
 from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report, throttle_reports
@@ -22,12 +19,10 @@ from flowyarn.deployment.yarn.environment.contents import (
     ENVIRONMENT,
     SOURCES,
     environment_members,
-    native_files,
     source_members,
 )
-from flowyarn.deployment.yarn.environment.glibc import GlibcRequirement, glibc_requirement
+from flowyarn.deployment.yarn.environment.glibc import LAUNCHER, glibc_files
 from flowyarn.deployment.yarn.environment.installation import (
-    Installation,
     find_installation,
     fingerprint,
 )
@@ -49,7 +44,7 @@ _ARCHIVES_MAX: Final = 4
 _SOURCES_LEVEL: Final = 6
 #: The version of the archive format, which is part of every cache key. Increment it when the
 #: content or format of the archives changes, to invalidate cached archives.
-_FORMAT: Final = "2"
+_FORMAT: Final = "3"
 
 
 @dataclass(frozen=True)
@@ -62,13 +57,11 @@ class ShippedEnvironment:
         command: The shell command that starts the interpreter, relative to the container's
             directory.
         environ: Environment variables for the container.
-        glibc: The glibc version that the nodes must provide.
     """
 
     files: Mapping[str, str]
     command: str
     environ: Mapping[str, str] = field(default_factory=dict)
-    glibc: GlibcRequirement = GlibcRequirement()
 
 
 def ship_environment(
@@ -106,7 +99,8 @@ def ship_environment(
     store.make_directory()  # fail early, before the slow packing
     cache = _ArchiveCache(cache_directory("envs"))
     installation = find_installation(cache.directory)
-    key = fingerprint(installation.environment, _FORMAT, sys.version, str(installation.interpreter))
+    files = installation.environment | glibc_files()
+    key = fingerprint(files, _FORMAT, sys.version, str(installation.interpreter))
     environment = cache.find_or_make(
         store,
         key,
@@ -125,9 +119,8 @@ def ship_environment(
     return ShippedEnvironment(
         files={ENVIRONMENT: store.url(environment), SOURCES: store.url(sources)},
         # With -P Python does not import from the container's directory.
-        command=f"{ENVIRONMENT}/bin/python -P",
+        command=f"{ENVIRONMENT}/{LAUNCHER} -P",
         environ={"PYTHONNOUSERSITE": "1"},
-        glibc=cache.glibc(key, installation),
     )
 
 
@@ -176,16 +169,6 @@ class _ArchiveCache:
         partial.write_text(json.dumps({"sha256": written.sha256, "bytes": written.size}))
         partial.rename(metadata_file)
         return written.sha256
-
-    def glibc(self, key: str, installation: Installation) -> GlibcRequirement:
-        """Return the minimum glibc version that `installation` needs, cached under `key`."""
-        metadata_file = self.directory / f"{key}.glibc.json"
-        with suppress(FileNotFoundError, msgspec.DecodeError):
-            return msgspec.json.decode(metadata_file.read_bytes(), type=GlibcRequirement)
-        binaries, libraries = native_files(installation)
-        requirement = glibc_requirement([*binaries, *libraries.values()])
-        metadata_file.write_bytes(msgspec.json.encode(requirement))
-        return requirement
 
     def _keep_archive(self, packed: Path, sha256: str) -> None:
         """Cache an archive locally and delete all but the newest `_ARCHIVES_MAX` archives."""

@@ -3,19 +3,14 @@
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config.check import check
 from flowyarn.deployment.yarn.application_options import ApplicationOptions
-from flowyarn.deployment.yarn.environment.glibc import GlibcRequirement, glibc_requirement
 from flowyarn.deployment.yarn.metrics import MergedPage
 from flowyarn.errors import ConfigurationError
-from flowyarn_engine.jobmanager.drivers.yarn_rest import end_reason
 
 INTERVAL = "yarn.application-attempt-failures-validity-interval"
 GPU = {
@@ -90,26 +85,6 @@ def test_acl_uses_hadoop_format(text: str, expected: str) -> None:
 def test_error_for_a_rejected_yarn_option_includes_the_option_name(values: dict[str, str]) -> None:
     with pytest.raises(ConfigurationError, match=re.escape(next(iter(values)))):
         parsed(values)
-
-
-def test_glibc_requirement_matches_the_version_strings_in_the_binary() -> None:
-    binary = Path("/bin/sh").resolve()
-    versions = re.findall(rb"GLIBC_([0-9.]+)\0", binary.read_bytes())
-    highest = max(versions, key=lambda version: [*map(int, version.split(b"."))]).decode()
-    assert glibc_requirement([binary, Path(__file__)]) == GlibcRequirement(highest, (binary.name,))
-
-
-@pytest.mark.parametrize("version, code", [("2.9", 0), ("2.999", 1)])
-def test_failed_glibc_check_reports_the_installed_and_the_required_version(
-    version: str, code: int, tmp_path: Path
-) -> None:
-    script = GlibcRequirement(version, ("it's.so",)).shell_check() + f"{sys.executable} -c ''"
-    environ = {"LOG_DIRS": f"{tmp_path},/other", "NM_HOST": "node7", "PATH": "/usr/bin:/bin"}
-    result = subprocess.run(["bash", "-c", script], env=environ, capture_output=True, text=True)
-    assert result.returncode == code
-    if code:
-        reason = end_reason(1, f"Last 4096 bytes:\n{(tmp_path / 'glibc.stderr').read_text()}")
-        assert re.match(r"node node7 has glibc 2\.\d+, .* needs glibc 2\.999 for it's.so", reason)
 
 
 def test_merging_prometheus_pages_groups_samples_by_metric_and_adds_labels() -> None:

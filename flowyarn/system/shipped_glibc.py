@@ -1,0 +1,41 @@
+"""Support for processes that run on the glibc of a shipped environment instead of the node's.
+
+`flowyarn.deployment.yarn.environment.glibc` packs that glibc.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+#: The directory in the environment, and in it the dynamic loader and the script that runs a program
+#: with that loader.
+DIRECTORY: Final = "glibc"
+LOADER: Final = "ld-linux-x86-64.so.2"
+RUNNER: Final = "run"
+
+
+def shipped_glibc() -> Path | None:
+    """Return the directory of the shipped glibc if this process uses it."""
+    with suppress(OSError):
+        executable = Path(os.readlink("/proc/self/exe"))
+        if executable.parts[-2:] == (DIRECTORY, LOADER):
+            return executable.parent
+    return None
+
+
+def on_same_glibc(program: str) -> list[str]:
+    """Return the command that runs a program on this process's glibc.
+
+    Another Python interpreter needs that glibc to import this environment's packages. A script is
+    run unchanged, because the loader accepts only binaries.
+    """
+    directory, path = shipped_glibc(), shutil.which(program)
+    if directory is not None and path is not None:
+        with suppress(OSError), open(path, "rb") as file:
+            if file.read(4) == b"\x7fELF":
+                return [str(directory / RUNNER), os.path.abspath(path)]
+    return [program]

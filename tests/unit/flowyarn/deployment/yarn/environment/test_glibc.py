@@ -1,0 +1,78 @@
+"""Tests for the script that chooses between the node's glibc and the shipped one."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from flowyarn.deployment.yarn.environment.glibc import LAUNCHER, glibc_members
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+
+INTERPRETER = Path("/proc/self/exe").resolve()
+REPORT = """
+import json, os, subprocess, sys
+libc = "print(*{line.split()[-1] for line in open('/proc/self/maps') if '/libc.so' in line})"
+child = subprocess.check_output([sys.executable, "-c", libc], text=True, cwd="/")
+shell = subprocess.check_output("cat /proc/self/maps; env", shell=True, text=True)
+print(json.dumps([child.strip(), shell]))
+"""
+
+
+def required_minor() -> int:
+    """Return the interpreter's newest symbol version, without flowyarn's ELF parser."""
+    return max(map(int, re.findall(rb"GLIBC_2\.(\d+)[.\d]*\0", INTERPRETER.read_bytes())))
+
+
+@pytest.fixture(scope="module")
+def container(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("a container")
+    for member in glibc_members([INTERPRETER]):
+        path = directory / "env" / member.name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(member.read())
+        path.chmod(0o755)
+    (directory / "env/bin/python").symlink_to(INTERPRETER)
+    return directory
+
+
+@pytest.mark.parametrize(
+    "getconf, is_shipped",
+    [
+        ("echo glibc 2.{older}", True),
+        ("echo glibc 2.{required}", False),
+        ("echo glibc 2.{required}.9000", False),
+        ("echo glibc 2.100", False),
+        ("exit 127", True),
+    ],
+)
+def test_python_and_its_children_use_the_shipped_glibc_only_on_an_older_node(
+    container: Path, tmp_path: Path, getconf: str, is_shipped: bool
+) -> None:
+    required = required_minor()
+    script = getconf.format(older=required - 1, required=required)
+    (tmp_path / "getconf").write_text(f"#!/bin/sh\n{script}\n")
+    (tmp_path / "getconf").chmod(0o755)
+    environ = {"PATH": f"{tmp_path}:{os.defpath}", "PYTHONHOME": sys.base_prefix}
+    result = subprocess.run(
+        [f"env/{LAUNCHER}", "-c", REPORT], cwd=container, env=environ, capture_output=True
+    )
+    assert result.stderr == b""
+    libc, node_program = json.loads(result.stdout)
+    assert libc.endswith("/env/glibc/libc.so.6") == is_shipped
+    assert "glibc" not in node_program and "LAUNCHER" not in node_program
+
+
+def test_shipped_glibc_does_not_load_the_character_set_modules_of_the_node(container: Path) -> None:
+    probe = "import ctypes; print(ctypes.CDLL(None).iconv_open(b'UTF-8', b'GBK') != -1)"
+    native = subprocess.check_output([INTERPRETER, "-c", probe], text=True)
+    if native != "True\n":
+        pytest.skip("needs glibc's module for GBK")
+    runner = container / "env/glibc/run"
+    assert subprocess.check_output([runner, INTERPRETER, "-c", probe], text=True) == "False\n"

@@ -13,6 +13,7 @@ from hadoop_cluster import distribution
 from hadoop_cluster.cluster import Cluster
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import USUAL_PORTS, Home
+from hadoop_cluster.old_node import RHEL_7, RHEL_8
 from hadoop_cluster.secured import RPC, WEB
 
 # The exit code that init scripts use for a service that is not running.
@@ -53,6 +54,7 @@ def _run(options: argparse.Namespace) -> int:
             token_life_s=options.token_life,
             https=options.https,
             release=options.release,
+            glibc={"own": ""}.get(options.glibc, options.glibc),
         )
         print(started)
     elif options.command == "stop":
@@ -117,6 +119,12 @@ def _add_release(command: argparse.ArgumentParser) -> None:
 
 def _add_start_options(command: argparse.ArgumentParser) -> None:
     _add_release(command)
+    command.add_argument(
+        "--glibc",
+        choices=(RHEL_7, RHEL_8, "own"),
+        help="run the NodeManagers on a system with only this glibc, Java 8 and shell tools "
+        "(default: this machine's own system)",
+    )
     command.add_argument(
         "--https",
         action=argparse.BooleanOptionalAction,

@@ -31,6 +31,7 @@ def resolve_settings(
     token_life_s: int | None = None,
     https: bool | None = None,
     release: str | None = None,
+    glibc: str | None = None,
 ) -> Settings:
     """Return the merged settings; an option that is None keeps its previous value.
 
@@ -62,6 +63,8 @@ def resolve_settings(
         settings = replace(settings, https=https)
     if release is not None:
         settings = replace(settings, release=release)
+    if glibc is not None:
+        settings = replace(settings, glibc=glibc)
     if first_port is not None:
         if not _PORT_MIN <= first_port <= _PORT_MAX:
             raise HadoopError(

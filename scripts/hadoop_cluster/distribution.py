@@ -85,6 +85,11 @@ def needs_java_8(release: str) -> bool:
     return [int(number) for number in re.findall(r"\d+", release)] < [3, 3]
 
 
+def java_8() -> Path:
+    """Return the home of conda-forge's Java 8, which also runs on glibc 2.17."""
+    return conda.prefix("java-8", "openjdk=8")
+
+
 def java_home(release: str = RELEASE) -> Path:
     """Return the home of a Java installation that can run a Hadoop release.
 
@@ -95,7 +100,7 @@ def java_home(release: str = RELEASE) -> Path:
         HadoopError: If no supported Java version is found.
     """
     if needs_java_8(release):
-        return conda.prefix("java-8", "openjdk=8")
+        return java_8()
     candidates = []
     if os.environ.get("JAVA_HOME"):
         candidates.append(Path(os.environ["JAVA_HOME"]))

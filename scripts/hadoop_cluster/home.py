@@ -56,6 +56,7 @@ class Settings:
         token_life_s: The lifetime of HDFS delegation tokens in seconds; 0 means one week.
         https: Whether web endpoints are served over HTTPS only.
         release: The Hadoop version.
+        glibc: The glibc version of the nodes (see `old_node`), or "" for this machine's system.
     """
 
     nodes: int
@@ -67,6 +68,7 @@ class Settings:
     token_life_s: int = 0
     https: bool = False
     release: str = RELEASE
+    glibc: str = ""
 
     @property
     def masters(self) -> int:

@@ -10,12 +10,14 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import shutil
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from hadoop_cluster import account
+from hadoop_cluster.old_node import OldNode
 
 _CLONE_NEWNS, _CLONE_NEWUSER = 0x00020000, 0x10000000
 _MS_NOSUID, _MS_NODEV, _MS_BIND, _MS_REC, _MS_PRIVATE = 2, 4, 4096, 16384, 1 << 18
@@ -34,12 +36,14 @@ class View:
         visible: Directories that remain visible, even below hidden directories.
         temporary: The directory that is mounted at /tmp.
         files: Maps files in /etc to the files that replace them.
+        old_node: The operating system that replaces this machine's, if any.
     """
 
     hidden: tuple[Path, ...]
     visible: tuple[Path, ...]
     temporary: Path
     files: Mapping[Path, Path] = field(default_factory=dict)
+    old_node: OldNode | None = None
 
     def enter(self) -> None:
         """Permanently move this process, which must be single-threaded, into a namespace with this
@@ -59,10 +63,14 @@ class View:
         ]
         temporary = os.open(self.temporary, os.O_PATH | os.O_DIRECTORY)
         files = [(file, os.open(source, os.O_PATH)) for file, source in self.files.items()]
-        _mount_private_etc(mount, self.files.keys())
-        for directory in self.hidden:
-            if directory.is_dir() and not _is_below(directory, _TEMPORARY):
-                mount("none", directory, "tmpfs", _MS_NOSUID | _MS_NODEV)
+        if self.old_node is not None:
+            _change_root(mount, self.old_node.root, self.files.keys())
+            self.old_node.restrict_system_calls()
+        else:
+            _mount_private_etc(mount, self.files.keys())
+            for directory in self.hidden:
+                if directory.is_dir() and not _is_below(directory, _TEMPORARY):
+                    mount("none", directory, "tmpfs", _MS_NOSUID | _MS_NODEV)
         for file, source in files:
             mount(f"/proc/self/fd/{source}", file, "", _MS_BIND)
         mount(f"/proc/self/fd/{temporary}", _TEMPORARY, "", _MS_BIND | _MS_REC)
@@ -123,6 +131,31 @@ def _mount_private_etc(
                 target.touch()
             mount(str(entry), target, "", _MS_BIND | _MS_REC)
     mount(str(_TEMPORARY), _ETC, "", _MS_MOVE)
+
+
+def _change_root(
+    mount: Callable[[str, Path, str, int], None], system: Path, replaced: Collection[Path]
+) -> None:
+    """Make a root directory from the files in `system` and the kernel's file systems.
+
+    Args:
+        replaced: Files in /etc that are created empty, to serve as mount points.
+    """
+    # Assemble the root at /tmp, which may hide `system`.
+    root, descriptor = _TEMPORARY, os.open(system, os.O_PATH | os.O_DIRECTORY)
+    mount("none", root, "tmpfs", _MS_NOSUID | _MS_NODEV)
+    source = Path(f"/proc/self/fd/{descriptor}")
+    shutil.copytree(source, root, True, lambda *_: ["usr"], dirs_exist_ok=True)
+    shutil.copy(_ETC / "hosts", root / "etc")
+    for file in replaced:
+        (root / "etc" / file.name).touch()
+    (root / "tmp").mkdir()
+    for directory in (source / "usr", Path("/dev"), Path("/proc"), Path("/sys")):
+        (root / directory.name).mkdir()
+        mount(str(directory), root / directory.name, "", _MS_BIND | _MS_REC)
+    os.close(descriptor)
+    os.chroot(root)
+    os.chdir("/")
 
 
 def _unshare(libc: ctypes.CDLL) -> None:

@@ -8,6 +8,7 @@ import stat
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 
 from hadoop_cluster import account, configuration, distribution, secured
@@ -17,6 +18,7 @@ from hadoop_cluster.home import Home, Settings
 from hadoop_cluster.isolation import View, isolation_error
 from hadoop_cluster.kerberos import USER, Realm
 from hadoop_cluster.masters import NODE_MANAGER, Master, masters
+from hadoop_cluster.old_node import OldNode
 from hadoop_cluster.web import Authority
 
 KDC = "kdc"
@@ -40,6 +42,8 @@ class Launcher:
         self._home, self._settings, self._daemons = home, settings, daemons
         self._masters = masters(settings, home.configuration)
         self._java = distribution.java_home(settings.release)
+        self._old_node = OldNode.install(settings.glibc) if settings.glibc else None
+        self._node_java = distribution.java_8() if settings.glibc else self._java
         self._jars = [distribution.jars(settings.release), distribution.additions(settings.release)]
         self._java_options: tuple[str, ...] = ()
         self._realm = Realm(home)
@@ -101,7 +105,7 @@ class Launcher:
                 self._launch(name, self._masters[name], view=self._master_view)
             elif name != KDC:
                 node = int(name.removeprefix("nodemanager"))
-                view = self._view(configuration.node_data(self._home, node) / "tmp")
+                view = self._node_view(configuration.node_data(self._home, node) / "tmp")
                 self._launch(name, NODE_MANAGER, node, view if isolated else None)
 
     @property
@@ -132,7 +136,8 @@ class Launcher:
     ) -> Process:
         home, directory = self._home, self._home.configuration
         # Simulate a separate machine by not inheriting the caller's environment.
-        environ = {"PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "JAVA_HOME": str(self._java)}
+        java = self._java if node is None else self._node_java
+        environ = {"PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "JAVA_HOME": str(java)}
         if node is not None:
             directory = configuration.node_configuration(home, node)
             for part in ("local", "logs", "tmp"):
@@ -144,7 +149,7 @@ class Launcher:
             f"-Dhadoop.log.dir={home.path}/logs",
             f"-Djava.io.tmpdir={home.path}/tmp",
         ]
-        command = main.command(self._java, self._jars, directory, options)
+        command = main.command(java, self._jars, directory, options)
         if name == "format":
             command += ["-format", "-nonInteractive"]
         return self._daemons.start(name, command, environ, view.enter if view else None)
@@ -176,17 +181,24 @@ class Launcher:
             files=files,
         )
 
+    def _node_view(self, temporary: Path) -> View:
+        view = self._view(temporary)
+        if self._old_node is None:
+            return view
+        visible = (self._home.path, *self._jars, self._node_java, self._old_node.programs)
+        return replace(view, visible=visible, old_node=self._old_node)
+
     def _may_isolate(self) -> bool:
-        reason = isolation_error(self._view(self._home.path / "tmp"))
+        reason = isolation_error(self._node_view(self._home.path / "tmp"))
         if reason and account.is_needed():
             raise HadoopError(
                 f"cannot run Hadoop as root without node isolation ({reason}): any user of this "
                 "machine could run commands as its daemons",
                 "start it as an ordinary user",
             )
-        if reason and self._settings.kerberos:
+        if reason and (self._settings.kerberos or self._settings.glibc):
             raise HadoopError(
-                f"a cluster with Kerberos requires node isolation, which is unavailable ({reason})",
+                f"Kerberos and --glibc require node isolation, which is unavailable ({reason})",
                 "run as root, or allow unprivileged user namespaces "
                 "(kernel.unprivileged_userns_clone)",
             )

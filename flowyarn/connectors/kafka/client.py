@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
 from flowyarn.system.dead_connections import detect_dead_connections
 from flowyarn.system.extras import install_hint
+from flowyarn.system.thread_stacks import shrink_native_stacks
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError
@@ -52,6 +53,7 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
     """
     from confluent_kafka import KafkaException
 
+    shrink_native_stacks()  # each client has one thread per broker
     settings: dict[str, Any] = {**CONNECTING, **properties}
     servers = str(settings.get("bootstrap.servers", "")).split(",")
     detect_dead_connections(server if ":" in server else f"{server}:9092" for server in servers)

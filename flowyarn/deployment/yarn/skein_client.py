@@ -28,22 +28,19 @@ from typing import Any
 
 from flowyarn.deployment.yarn.application_options import Acl
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
+from flowyarn.deployment.yarn.container_variables import (
+    LIGHTWEIGHT_JAVA_OPTIONS,
+    SERIAL_GC,
+    master_variables,
+    python_variables,
+    script_start,
+)
 from flowyarn.errors import ClusterError, ConfigurationError, FlowyarnError
 from flowyarn.hadoop.security.gssapi import GssError, copy_ticket
 from flowyarn.hadoop.security.kerberos import to_authentication_error
 from flowyarn.system.standard_streams import print_to_stderr
-from flowyarn_engine.entrypoint.yarn.supervisor import NO_SIGNAL_HANDLERS
 
-#: Options for mostly idle JVMs: less compilation, a single GC thread, and class data sharing.
-_LIGHTWEIGHT_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
-_JAVA_OPTIONS = f"{_LIGHTWEIGHT_OPTIONS} -Xmx256m"
-#: JVM options for the ApplicationMaster, by environment variable. They are appended to the user's
-#: options. `--add-opens` is needed because the template of skein's web UI accesses java.util. Java
-#: 8 ignores JDK_JAVA_OPTIONS and reads only JAVA_TOOL_OPTIONS.
-_MASTER_JAVA_OPTIONS = {
-    "JDK_JAVA_OPTIONS": f"{_LIGHTWEIGHT_OPTIONS} --add-opens=java.base/java.util=ALL-UNNAMED",
-    "JAVA_TOOL_OPTIONS": NO_SIGNAL_HANDLERS,
-}
+_JAVA_OPTIONS = f"{LIGHTWEIGHT_JAVA_OPTIONS} {SERIAL_GC} -Xmx256m"
 #: How long to wait for skein's driver JVM to exit after its standard input is closed, in seconds.
 #: The JVM is then killed. It does not exit by itself if a forked process still holds that pipe
 #: open.
@@ -367,24 +364,22 @@ def specification(
             vcores=cluster_spec.task_manager_vcores,
             gpus=request.gpus,
         ),
-        script=request.task_manager_script,
+        script=script_start(request.task_manager_environ, is_master=False)
+        + request.task_manager_script,
         instances=0,
         max_restarts=0,
         allow_failures=True,
         files={name: file(name, source) for name, source in request.task_manager_files.items()},
-        env={**request.environ, **request.task_manager_environ},
+        env={**request.environ, **python_variables(request.task_manager_environ)},
         node_label=request.task_manager_node_label,
     )
-    master_environ = {**request.environ, **request.master_environ}
-    for name, java_options in _MASTER_JAVA_OPTIONS.items():
-        master_environ[name] = f"{master_environ.get(name, '')} {java_options}".strip()
     master = skein.Master(
         resources=skein.Resources(
             memory=cluster_spec.job_manager_mib, vcores=cluster_spec.job_manager_vcores
         ),
-        script=request.master_script,
+        script=script_start(request.master_environ, is_master=True) + request.master_script,
         files={name: file(name, source) for name, source in request.files.items()},
-        env=master_environ,
+        env={**request.environ, **master_variables(request.master_environ)},
         security=security,
     )
     acls = None

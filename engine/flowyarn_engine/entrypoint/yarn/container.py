@@ -23,6 +23,7 @@ from flowyarn.hadoop.security.tokens import (
     name_nodes,
     write_private,
 )
+from flowyarn.system.thread_stacks import shrink_native_stacks
 from flowyarn_engine.jobmanager.drivers.yarn_rest import read_site
 
 
@@ -85,6 +86,7 @@ class YarnContainer:
         os.environ["FLOW_LOG_FILE"] = str(self.log_directory / f"{kind}.log")
         os.environ["HADOOP_CONF_DIR"] = str(self.directory / HADOOP_DIRECTORY)
         os.environ.setdefault("HADOOP_USER_NAME", self.user)
+        shrink_native_stacks()  # for gRPC; this process runs no user code
         self._name_tokens()
         for suffix, stream in (("out", sys.stdout), ("err", sys.stderr)):
             stream.flush()

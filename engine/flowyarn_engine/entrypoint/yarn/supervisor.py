@@ -43,9 +43,6 @@ PIPE_VARIABLE: Final = "FLOW_SUPERVISOR_FD"
 HANG_VARIABLE: Final = "FLOW_JOBMANAGER_HANG"
 #: The signal on which the JobManager writes its thread stacks to standard error.
 STACKS_SIGNAL: Final = signal.SIGUSR1
-#: The JVM option that makes SIGTERM end the ApplicationMaster (skein) without running its shutdown
-#: hook. The hook would end the whole application instead of only the attempt.
-NO_SIGNAL_HANDLERS: Final = "-Xrs"
 #: The supervisor argument that ends the application when the JobManager crashes.
 NO_RESTART_FLAG: Final = "--no-restart"
 
@@ -183,11 +180,6 @@ def main(arguments: Sequence[str]) -> int:
     libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     # get SIGTERM when the parent shell dies; skein signals only that shell
     libc.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
-    # Remove -Xrs, which is meant only for skein's JVM. JVMs that user code starts need their signal
-    # handlers.
-    java_options = os.environ.pop("JAVA_TOOL_OPTIONS", "").removesuffix(NO_SIGNAL_HANDLERS).strip()
-    if java_options:
-        os.environ["JAVA_TOOL_OPTIONS"] = java_options
 
     def terminate(*_: object) -> None:
         if not outcome.exists():  # no final status yet, so end only this YARN attempt

@@ -32,7 +32,7 @@ JOB_MANAGER = """
 import os, pathlib, subprocess, sys, time
 restarts = os.environ["FLOW_JOBMANAGER_RESTARTS"]
 child = subprocess.Popen(["sleep", "600"], start_new_session=True)
-pathlib.Path("partial").write_text(f"{child.pid} {os.environ['JAVA_TOOL_OPTIONS']}")
+pathlib.Path("partial").write_text(str(child.pid))
 os.rename("partial", f"start-{restarts}")
 sys.exit(3) if restarts == "0" else time.sleep(600)
 """
@@ -64,12 +64,12 @@ def process(*command: str, **options: object) -> Iterator[subprocess.Popen[bytes
 
 def test_supervisor_leaves_no_orphan_processes_after_a_restart_or_sigterm(tmp_path: Path) -> None:
     with process("sleep", "600") as jvm:
-        environ = {"FLOW_SKEIN_PID": str(jvm.pid), "JAVA_TOOL_OPTIONS": "-Dx=1 -Xrs"}
+        environ = {"FLOW_SKEIN_PID": str(jvm.pid)}
         command = (sys.executable, "-m", yarn_supervisor.__name__, "-c", JOB_MANAGER)
         with process(*command, cwd=tmp_path, env=environ) as supervisor:
             wait_until((tmp_path / "start-1").exists, "the restart")
             first, second = ((tmp_path / f"start-{n}").read_text().split() for n in (0, 1))
-            assert not psutil.pid_exists(int(first[0])) and first[1:] == ["-Dx=1"]
+            assert not psutil.pid_exists(int(first[0]))
             assert jvm.poll() is None
             supervisor.terminate()
             assert supervisor.wait(DEADLINE_S) == 0

@@ -99,7 +99,7 @@ def test_submission_posts_the_application_request_to_the_yarn_rest_api(
     assert service.script == "bash .skein.sh ><LOG_DIR>/taskmanager.log 2>&1"
     assert set(service.files) == {"env", ".skein.sh", ".skein.crt", ".skein.pem"}
     script = Path(service.files[".skein.sh"].source.removeprefix("local://"))
-    assert script.read_text() == "exec b"
+    assert script.read_text() == "export MALLOC_ARENA_MAX=1\nexec b"
 
 
 def test_rejected_submission_removes_uploaded_files(

@@ -66,7 +66,7 @@ def test_yarn_application_request_is_converted_to_a_skein_specification() -> Non
     assert master["files"]["env"]["visibility"] == "PRIVATE"
     assert master["files"]["job.zip"]["type"] == "FILE"
     assert service["instances"] == 0 and service["max_restarts"] == 0
-    assert service["allow_failures"] and service["env"] == {"A": "1"}
+    assert service["allow_failures"] and service["env"]["A"] == "1"
     assert "acls" not in fields or not fields["acls"]["enable"]
 
 

@@ -1,0 +1,75 @@
+"""The environment variables that keep a container's virtual memory small.
+
+YARN limits the address space of a container's processes. With their defaults, the JVM, allocators
+and thread pools reserve gigabytes that they never use, more on a node with many cores. A variable
+that the user sets with `containerized.*.env.*` always takes precedence.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from typing import Final
+
+#: Options for mostly idle JVMs: less compilation, and class data sharing.
+LIGHTWEIGHT_JAVA_OPTIONS: Final = "-XX:TieredStopAtLevel=1 -XX:-UsePerfData -Xshare:auto"
+SERIAL_GC: Final = "-XX:+UseSerialGC"
+#: By default, the JVM reserves 1 GiB for classes and up to 240 MiB for compiled code, and sizes its
+#: thread pools by the number of cores. Java 8 before update 191 lacks `ActiveProcessorCount`.
+_SMALL_JVM: Final = (
+    "-XX:+IgnoreUnrecognizedVMOptions -XX:CompressedClassSpaceSize=48m "
+    "-XX:ReservedCodeCacheSize=32m -XX:ActiveProcessorCount=2"
+)
+#: SIGTERM must end skein's JVM without its shutdown hook, which would end the whole application
+#: instead of only the attempt.
+_NO_SIGNAL_HANDLERS: Final = "-Xrs"
+#: The template of skein's web UI accesses java.util.
+_OPENS: Final = "--add-opens=java.base/java.util=ALL-UNNAMED"
+_ARENAS: Final = "MALLOC_ARENA_MAX"
+#: The variables whose values in the JobManager's container are meant only for skein's JVM.
+_JVM_ONLY: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "GLIBC_TUNABLES")
+
+
+def python_variables(user: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables of a container's Python processes, including the `user` variables."""
+    return {
+        # glibc reserves 64 MiB per arena, and creates up to eight arenas per core.
+        _ARENAS: "1",
+        # Arrow's allocator reserves 1 GiB at a time.
+        "MIMALLOC_ARENA_RESERVE": "32MiB",
+        # NumPy's OpenBLAS reserves 40 MiB per thread. It prefers this variable to OpenMP's.
+        "OPENBLAS_NUM_THREADS": user.get("OMP_NUM_THREADS", "1"),
+        # The clients of HDFS, Delta Lake and Iceberg start one thread per core.
+        "TOKIO_WORKER_THREADS": "2",
+        **user,
+    }
+
+
+def master_variables(user: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with which YARN starts skein's JVM, including the `user` variables."""
+    tool_options, launcher_options, tunables = (user.get(name, "") for name in _JVM_ONLY)
+    # The JVM does not start with two garbage collectors.
+    has_collector = re.search(r"-XX:\+Use\w+GC\b", f"{tool_options} {launcher_options}")
+    defaults = f"{_SMALL_JVM} {LIGHTWEIGHT_JAVA_OPTIONS} {'' if has_collector else SERIAL_GC}"
+    variables = python_variables(user)
+    return variables | {
+        # Java 8 reads only this variable. Later options override earlier ones.
+        "JAVA_TOOL_OPTIONS": f"{defaults} {tool_options} {_NO_SIGNAL_HANDLERS}",
+        "JDK_JAVA_OPTIONS": f"{launcher_options} {_OPENS}".strip(),
+        # See `script_start` for why the other variable is not enough.
+        "GLIBC_TUNABLES": f"glibc.malloc.arena_max={variables[_ARENAS]}:{tunables}".rstrip(":"),
+    }
+
+
+def script_start(user: Mapping[str, str], *, is_master: bool) -> str:
+    """Return the shell commands that correct the variables before a container starts Python."""
+    # A NodeManager appends to MALLOC_ARENA_MAX (`yarn.nodemanager.admin-env`). The result is a
+    # value such as "1:1", which recent versions of glibc ignore.
+    lines = [f"export {_ARENAS}={shlex.quote(python_variables(user)[_ARENAS])}"]
+    # A JVM that user code starts needs its signal handlers and its default sizes.
+    for name in _JVM_ONLY if is_master else ():
+        lines.append(
+            f"export {name}={shlex.quote(user[name])}" if name in user else f"unset {name}"
+        )
+    return "".join(f"{line}\n" for line in lines)

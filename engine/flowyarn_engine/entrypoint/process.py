@@ -25,6 +25,7 @@ from flowyarn.config import options
 from flowyarn.config.file import LOGGING_FILE, find_config_dir, load_configuration
 from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.hadoop.hdfs import DATA_NODE_TIMEOUT_VARIABLE
+from flowyarn.system.shipped_glibc import shipped_glibc
 from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.user import user_name
 from flowyarn_engine.taskmanager.diagnostics import log_handlers
@@ -78,6 +79,8 @@ def run_process(
             _share_rotation(path, configuration.get(options.LOG_MAX))
         timeout_s = configuration.get(options.HEARTBEAT_TIMEOUT).to_seconds()
         os.environ[DATA_NODE_TIMEOUT_VARIABLE] = str(timeout_s)
+        if glibc := shipped_glibc():
+            logger.info("The node's glibc is too old; using the client's in %s", glibc)
         _log_in_to_kerberos(configuration)
         asyncio.run(_run(configuration, main, end_s))
     except FlowyarnError as error:

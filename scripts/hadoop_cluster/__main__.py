@@ -53,6 +53,9 @@ def _run(options: argparse.Namespace) -> int:
             kerberos={"off": ""}.get(options.kerberos, options.kerberos),
             token_life_s=options.token_life,
             https=options.https,
+            stock=options.stock,
+            viewfs=options.viewfs,
+            properties=tuple(options.property) if options.property is not None else None,
             release=options.release,
             glibc={"own": ""}.get(options.glibc, options.glibc),
         )
@@ -142,6 +145,23 @@ def _add_start_options(command: argparse.ArgumentParser) -> None:
         "--ha",
         action=argparse.BooleanOptionalAction,
         help="run NameNode and ResourceManager as active/standby pairs",
+    )
+    command.add_argument(
+        "--stock",
+        action=argparse.BooleanOptionalAction,
+        help="use Hadoop's defaults for container sizes, queues, heartbeats, the class path and "
+        "the containers' environment, instead of settings that are tuned for tests",
+    )
+    command.add_argument(
+        "--viewfs",
+        action=argparse.BooleanOptionalAction,
+        help="make viewfs://Flow the default file system, with /user, /tmp and /scratch on HDFS",
+    )
+    command.add_argument(
+        "--property",
+        action="append",
+        metavar="KEY=VALUE",
+        help="set a Hadoop property for all daemons and clients; may be repeated",
     )
     command.add_argument(
         "--token-life",

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from xml.sax.saxutils import escape
 
-from hadoop_cluster import pairs, secured, web
+from hadoop_cluster import pairs, secured, stock, web
 from hadoop_cluster.home import Home, Settings, node_host
 from hadoop_cluster.kerberos import Realm
 from hadoop_cluster.web import Authority
@@ -38,6 +38,12 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
     """
     core, hdfs, queues = _core(home, settings), _hdfs(home, settings), _queues()
     yarn = _yarn(home, settings, jars)
+    if settings.stock:
+        core, yarn = stock.without_tuning(core), stock.without_tuning(yarn)
+        queues = dict(stock.QUEUES)
+        stock.link_jars(home, jars)
+    if settings.viewfs:
+        core |= _viewfs(settings)
     if settings.ha:
         hdfs |= pairs.hdfs(home, settings)
         yarn |= pairs.yarn(settings)
@@ -47,6 +53,10 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
         hdfs |= secured.hdfs(realm, settings)
         yarn |= secured.yarn(realm, settings)
         queues |= secured.queues()
+    # Set them in every file, because yarn-default.xml and hdfs-default.xml override core-site.xml.
+    properties = dict(text.split("=", 1) for text in settings.properties)
+    for site in (core, hdfs, yarn):
+        site |= properties
     common = {"core-site.xml": core, "hdfs-site.xml": hdfs, "capacity-scheduler.xml": queues}
     if settings.https:
         hdfs |= web.hdfs(hdfs)
@@ -56,7 +66,8 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
     if settings.ha:
         (home.configuration / "zoo.cfg").write_text(pairs.zookeeper(home, settings))
     for node in range(settings.nodes):
-        values = {**yarn, **_node(home, settings, node)}
+        own = _node(home, settings, node)
+        values = {**yarn, **(stock.without_tuning(own) if settings.stock else own), **properties}
         if settings.https:
             values = web.with_https_addresses(values)
         write_directory(node_configuration(home, node), {**common, "yarn-site.xml": values})
@@ -78,6 +89,21 @@ def _core(home: Home, settings: Settings) -> dict[str, object]:
         "hadoop.tmp.dir": home.path / "tmp",
         # The user assumed for unauthenticated web requests.
         "hadoop.http.staticuser.user": getpass.getuser(),
+    }
+
+
+def _viewfs(settings: Settings) -> dict[str, object]:
+    """Return a mount table as companies have it: without a fallback link, and not only of HDFS."""
+    link, hdfs = "fs.viewfs.mounttable.Flow.link", settings.default_fs
+    # Without a pair of NameNodes, the daemons would look for the address in `fs.defaultFS`.
+    address = {} if settings.ha else {"dfs.namenode.rpc-address": hdfs.removeprefix("hdfs://")}
+    return {
+        "fs.defaultFS": "viewfs://Flow",
+        f"{link}./user": f"{hdfs}/user",
+        f"{link}./tmp": f"{hdfs}/tmp",
+        f"{link}./scratch": f"{hdfs}/tmp",
+        f"{link}./local": "file:///tmp",
+        **address,
     }
 
 

@@ -30,6 +30,9 @@ def resolve_settings(
     kerberos: str | None = None,
     token_life_s: int | None = None,
     https: bool | None = None,
+    stock: bool | None = None,
+    viewfs: bool | None = None,
+    properties: tuple[str, ...] | None = None,
     release: str | None = None,
     glibc: str | None = None,
 ) -> Settings:
@@ -61,6 +64,14 @@ def resolve_settings(
         settings = replace(settings, token_life_s=token_life_s)
     if https is not None:
         settings = replace(settings, https=https)
+    if stock is not None:
+        settings = replace(settings, stock=stock)
+    if viewfs is not None:
+        settings = replace(settings, viewfs=viewfs)
+    if properties is not None:
+        if invalid := [text for text in properties if "=" not in text]:
+            raise HadoopError(f"a property must have the form KEY=VALUE, got {invalid[0]!r}")
+        settings = replace(settings, properties=properties)
     if release is not None:
         settings = replace(settings, release=release)
     if glibc is not None:

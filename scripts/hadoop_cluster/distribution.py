@@ -247,6 +247,10 @@ def _fetch(directory: Path, release: str) -> None:
         work = Path(name)
         (work / "pom.xml").write_text(_pom(release))
         _maven(work, "copy-dependencies", "-DoutputDirectory=lib", "-DincludeScope=runtime")
+        if release.startswith("2."):
+            # WebHDFS needs ASM 3. Hadoop's distribution has later versions in another directory.
+            for jar in work.glob("lib/asm-[4-9]*.jar"):
+                jar.unlink()
         (work / "lib").rename(directory)
 
 

@@ -55,6 +55,9 @@ class Settings:
             it for web endpoints (see `secured`).
         token_life_s: The lifetime of HDFS delegation tokens in seconds; 0 means one week.
         https: Whether web endpoints are served over HTTPS only.
+        stock: Whether Hadoop's defaults replace the settings that are tuned for tests.
+        viewfs: Whether the default file system is ViewFS, with HDFS mounted in it.
+        properties: Additional Hadoop properties, each as `KEY=VALUE`.
         release: The Hadoop version.
         glibc: The glibc version of the nodes (see `old_node`), or "" for this machine's system.
     """
@@ -67,6 +70,9 @@ class Settings:
     kerberos: str = ""
     token_life_s: int = 0
     https: bool = False
+    stock: bool = False
+    viewfs: bool = False
+    properties: tuple[str, ...] = ()
     release: str = RELEASE
     glibc: str = ""
 
@@ -77,7 +83,7 @@ class Settings:
 
     @property
     def default_fs(self) -> str:
-        """The value of `fs.defaultFS`."""
+        """The URL of HDFS, which is the value of `fs.defaultFS` unless that is ViewFS."""
         # With Kerberos, use a host name as production clusters do, although tokens are keyed by
         # address.
         host = "localhost" if self.kerberos else node_host(0)
@@ -154,6 +160,7 @@ class Home:
         if not values:
             return None
         values["hidden"] = tuple(values["hidden"])
+        values["properties"] = tuple(values.get("properties", ()))
         values["ports"] = {**USUAL_PORTS, **values["ports"]}  # older files lack some ports
         return Settings(**values)
 

@@ -11,7 +11,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from hadoop_cluster import account, configuration, distribution, secured
+from hadoop_cluster import account, configuration, distribution, secured, stock
 from hadoop_cluster.daemon import Daemons, Process
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
@@ -143,6 +143,8 @@ class Launcher:
             for part in ("local", "logs", "tmp"):
                 account.ensure_daemon_directory(configuration.node_data(home, node) / part)
             environ["HOME"] = "/nonexistent"
+            if self._settings.stock:
+                environ |= stock.environ(home)
         environ["HADOOP_CONF_DIR"] = str(directory)
         options = [
             *self._java_options,

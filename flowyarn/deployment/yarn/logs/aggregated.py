@@ -1,7 +1,8 @@
 """Reader for the logs of finished containers, which YARN aggregates on HDFS in one TFile per node.
 
-    <root>/<user>/bucket-<suffix>-tfile/<number of the application % 10000>/<application>/<node>
-    <root>/<user>/<suffix>/<application>/<node>                       before Hadoop 3.3
+    <root>/<user>/bucket-<suffix>-<format>/<number of the application % 10000>/<application>/<node>
+    <root>/<user>/<suffix>-<format>/<application>/<node>              Hadoop 3.1 and 3.2
+    <root>/<user>/<suffix>/<application>/<node>                       TFiles of older versions
 
 The key of each record is a container ID. The value contains the name, length and content of each of
 the container's files, in sequence.
@@ -91,15 +92,17 @@ class AggregatedLogs:
         get = self._hadoop.get
         common = get("yarn.nodemanager.remote-app-log-dir") or "/tmp/logs"
         suffix = get("yarn.nodemanager.remote-app-log-dir-suffix") or "logs"
-        prefix = "yarn.log-aggregation.TFile.remote-app-log-dir"
-        root = get(prefix) or common
-        new_suffix = get(f"{prefix}-suffix") or f"{suffix}-tfile"
         bucket = int(self._application_id.rpartition("_")[2]) % _BUCKETS
-        application = self._application_id
-        paths = (
-            f"{root}/{self._user}/bucket-{new_suffix}/{bucket:04d}/{application}",
-            f"{common}/{self._user}/{suffix}/{application}",
-        )
+        configured = get("yarn.log-aggregation.file-formats").replace(",", " ").split()
+        parents = []
+        # The client's configuration may omit the format that the nodes use, so try the usual ones.
+        for name in (*configured, "TFile", "IFile"):
+            key = f"yarn.log-aggregation.{name}.remote-app-log-dir"
+            home = f"{(get(key) or common).rstrip('/')}/{self._user}"
+            own_suffix = get(f"{key}-suffix") or f"{suffix}-{name.lower()}"
+            parents += [f"{home}/bucket-{own_suffix}/{bucket:04d}", f"{home}/{own_suffix}"]
+        parents.append(f"{common.rstrip('/')}/{self._user}/{suffix}")
+        paths = [f"{parent}/{self._application_id}" for parent in dict.fromkeys(parents)]
         return [path if "://" in path else self._hadoop.default_fs + path for path in paths]
 
     def files(self) -> list[AggregatedFile]:

@@ -146,10 +146,11 @@ def collected(directory: Path, user: str = "anna", **settings: str) -> Aggregate
     "place",
     [
         "anna/bucket-logs-tfile/0042/application_1795475686483_0042",
+        "anna/logs-tfile/application_1795475686483_0042",
         "anna/logs/application_1795475686483_0042",
     ],
 )
-def test_aggregated_logs_are_found_in_both_directory_layouts(tmp_path: Path, place: str) -> None:
+def test_aggregated_logs_are_found_in_every_directory_layout(tmp_path: Path, place: str) -> None:
     directory = tmp_path / place
     directory.mkdir(parents=True)
     files = {"taskmanager.log": b"line\n" * 1000, "empty.err": b"", "taskmanager.out": b"\xff\xfe"}
@@ -170,8 +171,9 @@ def test_missing_aggregated_logs_return_no_files(tmp_path: Path) -> None:
     assert collected(tmp_path).files() == []
 
 
-def test_unknown_log_format_error_names_file(tmp_path: Path) -> None:
-    directory = tmp_path / "anna/logs/application_1795475686483_0042"
+@pytest.mark.parametrize("parent", ["logs", "logs-ifile", "bucket-logs-ifile/0042"])
+def test_unknown_log_format_error_names_file(tmp_path: Path, parent: str) -> None:
+    directory = tmp_path / "anna" / parent / "application_1795475686483_0042"
     directory.mkdir(parents=True)
     (directory / "node-1_8041").write_bytes(b"IndexedLogs are something else altogether" * 3)
     with pytest.raises(UnknownFormatError, match="cannot be read") as caught:
@@ -188,11 +190,18 @@ def test_aggregated_log_directories_are_derived_from_the_yarn_configuration(tmp_
             "fs.defaultFS": "hdfs://nn:9000",
             "yarn.nodemanager.remote-app-log-dir": "/logs",
             "yarn.nodemanager.remote-app-log-dir-suffix": "kept",
+            "yarn.log-aggregation.file-formats": "IndexedFormat, TFile",
+            "yarn.log-aggregation.IndexedFormat.remote-app-log-dir": "hdfs://other/app-logs/",
         },
     ).directories
-    assert directories == [
-        "hdfs://nn:9000/logs/anna/bucket-kept-tfile/0042/application_1795475686483_0042",
-        "hdfs://nn:9000/logs/anna/kept/application_1795475686483_0042",
+    assert [path.removesuffix("/application_1795475686483_0042") for path in directories] == [
+        "hdfs://other/app-logs/anna/bucket-kept-indexedformat/0042",
+        "hdfs://other/app-logs/anna/kept-indexedformat",
+        "hdfs://nn:9000/logs/anna/bucket-kept-tfile/0042",
+        "hdfs://nn:9000/logs/anna/kept-tfile",
+        "hdfs://nn:9000/logs/anna/bucket-kept-ifile/0042",
+        "hdfs://nn:9000/logs/anna/kept-ifile",
+        "hdfs://nn:9000/logs/anna/kept",
     ]
 
 

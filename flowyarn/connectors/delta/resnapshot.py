@@ -104,7 +104,9 @@ def _latest_rows(
                 # Join only the keys, because a join does not support nested columns.
                 keys = rows.select(names).cast(superseded.schema)
                 keys = keys.append_column(_GROUP, pa.array(np.arange(len(rows))))
-                rows = rows.take(keys.join(superseded, names, join_type="left anti")[_GROUP])
+                rows = rows.take(
+                    keys.join(superseded, names, join_type="left anti", use_threads=False)[_GROUP]
+                )
             yield from rows.cast(schema).to_batches()
 
 
@@ -120,7 +122,9 @@ def _last_changes(groups: Sequence[Sequence[DataFile]]) -> pa.Table:
     ]
     changes = pa.concat_tables(parts, promote_options="permissive")
     names = changes.drop_columns(_GROUP).column_names
-    totals = changes.group_by(names).aggregate([(_GROUP, "max"), (_GROUP, "count")])
+    totals = changes.group_by(names, use_threads=False).aggregate(
+        [(_GROUP, "max"), (_GROUP, "count")]
+    )
     repeated = totals.filter(pc.field(f"{_GROUP}_count") > 1)
     return repeated.select([*names, f"{_GROUP}_max"]).rename_columns([*names, _GROUP])
 
@@ -129,4 +133,4 @@ def _read(file: DataFile) -> pa.Table:
     from pyarrow import parquet
 
     with fs.open_input(file.path) as stream, fs.reading(file.path):
-        return parquet.ParquetFile(stream).read()
+        return parquet.ParquetFile(stream).read(use_threads=False)

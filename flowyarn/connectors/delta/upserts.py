@@ -38,7 +38,7 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
     # A deleted row has only its key, so any column may be NULL here.
     columns = pa.schema([item.with_nullable(True) for item in pa.schema(table.schema())])
     rows = _read([item for item in files if not item.keys], columns)
-    deleted = keys.join(rows.select(names), names, join_type="left anti")
+    deleted = keys.join(rows.select(names), names, join_type="left anti", use_threads=False)
     changes = pa.concat_tables(
         [
             part.append_column(_DELETED_COLUMN, pa.repeat(is_deleted, len(part)))
@@ -81,7 +81,7 @@ def _read(files: Sequence[DataFile], schema: pa.Schema | None = None) -> pa.Tabl
     parts = [] if schema is None else [schema.empty_table()]
     for data_file in files:
         with fs.open_input(data_file.path) as file, fs.reading(data_file.path):
-            parts.append(parquet.ParquetFile(file).read())
+            parts.append(parquet.ParquetFile(file).read(use_threads=False))
     return pa.concat_tables(parts, promote_options="default")
 
 

@@ -27,6 +27,9 @@ class Specification:
         attached: Whether the client waits for the job to end and fetches its results.
         minimum_task_managers: The minimum number of TaskManagers.
         worker_memory_mib: The memory of a TaskManager container, in MiB.
+        master_memory_mib: The memory of the JobManager's container on YARN, in MiB.
+        master_virtual_memory_mib: YARN's virtual memory limit for that container in MiB, or 0 if
+            none is known.
         program: The user's program to run in application mode. Contains the values of the
             environment variables FLOWYARN_PROGRAM and FLOWYARN_CONTEXT as objects.
     """
@@ -39,6 +42,8 @@ class Specification:
     attached: bool = False
     minimum_task_managers: int = 0
     worker_memory_mib: int = 0
+    master_memory_mib: int = 0
+    master_virtual_memory_mib: int = 0
     program: Mapping[str, Any] = field(default_factory=dict)
 
     @staticmethod
@@ -51,6 +56,7 @@ class Specification:
         path = directory / APPLICATION_FILE
         try:
             document = json.loads(path.read_text())
+            master = document.get("job-manager", {})
             return Specification(
                 mode=str(document["mode"]),
                 base_url=str(document["base-url"]),
@@ -60,6 +66,8 @@ class Specification:
                 attached=bool(document.get("attached")),
                 minimum_task_managers=int(document.get("minimum-task-managers") or 0),
                 worker_memory_mib=int(document.get("task-manager", {}).get("memory-mib") or 0),
+                master_memory_mib=int(master.get("memory-mib") or 0),
+                master_virtual_memory_mib=int(master.get("virtual-memory-mib") or 0),
                 program=document.get("program") or {},
             )
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:

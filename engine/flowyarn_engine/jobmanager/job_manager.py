@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -86,6 +86,7 @@ class JobManager:
         workers: The settings for requesting TaskManagers, or None if they are started externally.
         archivist: Archives terminated jobs, or None to disable archiving.
         restarts: The number of JobManagers that have preceded this one in its YARN application.
+        admit: Raises `ClusterError` to reject a new job for lack of resources, or None.
 
     Attributes:
         archives: The archives of jobs that terminated under previous JobManagers, by job ID.
@@ -112,7 +113,9 @@ class JobManager:
         workers: working.WorkerSettings | None = None,
         archivist: Archivist | None = None,
         restarts: int = 0,
+        admit: Callable[[graph_pb.JobGraph], Awaitable[None]] | None = None,
     ) -> None:
+        self._admit = admit
         self.restarts = restarts
         self.configuration = configuration
         self.epoch = epoch
@@ -338,6 +341,8 @@ class JobManager:
         ):
             return graph.job_id
         self._plane.dispatcher.check(graph)
+        if self._admit is not None:
+            await self._admit(graph)
         set_dead_letter_options(self.configuration, graph, self._default_storage)
         self._scaling.fit(graph)
         self._blobs.add(graph.job_id, graph.blobs, blobs)

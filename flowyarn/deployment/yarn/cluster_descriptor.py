@@ -114,8 +114,9 @@ class YarnClusterDescriptor:
         self._prepared = preparation or Preparation(configuration)
         self._line = self._prepared.line
         try:
+            self._largest_mib = self._prepared.largest_container_mib()
             self.specification = requested.fitted(
-                self._prepared.largest_container_mib(), self._prepared.queue.container_vcores_max
+                self._largest_mib, self._prepared.queue.container_vcores_max
             )
         except BaseException:
             self.close()
@@ -132,6 +133,7 @@ class YarnClusterDescriptor:
             shipped = shipped_files(self._configuration, Path(directory))
             self._line.print_line("preparing the environment")
             environment = self._prepared.environment.result()
+            self._pad_containers(payload.mode)
             request = self._request(payload, environment, shipped, Path(directory))
             self._warn_about_token_expiry()
             if self._options.unused_keys or self._is_zookeeper_configured:
@@ -178,6 +180,23 @@ class YarnClusterDescriptor:
     @property
     def _is_zookeeper_configured(self) -> bool:
         return self._configuration.get(options.HA_TYPE) == "zookeeper"
+
+    def _pad_containers(self, mode: str) -> None:
+        """Enlarge the containers that would exceed YARN's virtual memory limit, and report it."""
+        if check := self._prepared.virtual_memory_check.result():
+            self.specification, messages = check.padded(
+                self.specification, self._largest_mib, runs_program=mode == APPLICATION
+            )
+            for message in messages:
+                self._line.clear()
+                print_to_stderr(message)
+
+    def _job_manager_sizes(self) -> dict[str, int]:
+        size_mib = self.specification.job_manager_mib
+        check = self._prepared.virtual_memory_check.result()
+        # The JobManager rejects jobs because of this limit, so a guess is not enough.
+        limit_mib = check.limit_mib(size_mib) if check and check.is_certain else 0
+        return {"memory-mib": size_mib, "virtual-memory-mib": limit_mib}
 
     def _warn_about_token_expiry(self) -> None:
         """Warn if YARN will be unable to start containers after the initial tokens expire."""
@@ -251,6 +270,7 @@ class YarnClusterDescriptor:
             "staging-url": skein_directory(hadoop),
             "archives": [*environment.files.values(), self._prepared.skein_classes.result()],
             "minimum-task-managers": self.specification.minimum_task_managers,
+            "job-manager": self._job_manager_sizes(),
             "task-manager": {
                 "memory-mib": self.specification.task_manager_mib,
                 "vcores": self.specification.task_manager_vcores,
@@ -352,9 +372,11 @@ class YarnClusterDescriptor:
 
     def _cluster_conf(self) -> str:
         specification = self.specification
+        job_manager_mib = specification.job_manager_mib - specification.job_manager_padding_mib
+        task_manager_mib = specification.task_manager_mib - specification.task_manager_padding_mib
         overrides = {
-            "jobmanager.memory.process.size": f"{specification.job_manager_mib}m",
-            "taskmanager.memory.process.size": f"{specification.task_manager_mib}m",
+            "jobmanager.memory.process.size": f"{job_manager_mib}m",
+            "taskmanager.memory.process.size": f"{task_manager_mib}m",
             "taskmanager.numberOfTaskSlots": str(specification.slots),
             options.YARN_ATTEMPTS.key: str(self._options.attempts),
         }

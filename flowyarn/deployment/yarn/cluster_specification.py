@@ -29,6 +29,8 @@ class ClusterSpecification:
         minimum_task_managers: The number of TaskManagers that start with the cluster and keep
             running.
         is_memory_explicit: Whether the TaskManager memory was configured explicitly.
+        job_manager_padding_mib, task_manager_padding_mib: The part of each container's size that
+            only raises YARN's virtual memory limit. See `virtual_memory.py`.
     """
 
     job_manager_mib: int
@@ -38,6 +40,8 @@ class ClusterSpecification:
     slots: int
     minimum_task_managers: int = 0
     is_memory_explicit: bool = True
+    job_manager_padding_mib: int = 0
+    task_manager_padding_mib: int = 0
 
     @classmethod
     def from_configuration(cls, configuration: Configuration) -> ClusterSpecification:

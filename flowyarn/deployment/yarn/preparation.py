@@ -28,6 +28,7 @@ from flowyarn.deployment.yarn.hadoop import HadoopConfiguration, check_tools
 from flowyarn.deployment.yarn.resource_manager import Queue, ResourceManager
 from flowyarn.deployment.yarn.rest_submission import RestSubmitter
 from flowyarn.deployment.yarn.skein_client import SkeinDriver, classes, new_security
+from flowyarn.deployment.yarn.virtual_memory import find_check
 from flowyarn.deployment.yarn.yarn_cluster import flowyarn_directory, skein_directory
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop.application_directory import (
@@ -78,6 +79,9 @@ class Preparation:
         self.driver = self._start_driver()
         self.environment = self._begin(self._ship_environment, "flowyarn-environment")
         self.skein_classes = self._begin(self._ship_skein, "flowyarn-skein-classes")
+        self.virtual_memory_check = self._begin(
+            lambda: find_check(self.hadoop, self.resource_manager), "flowyarn-memory-check"
+        )
         self._begin(self._sweep, "flowyarn-sweep")
 
     def close(self) -> None:

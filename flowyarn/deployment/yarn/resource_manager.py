@@ -13,7 +13,12 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
-from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
+from flowyarn.errors import (
+    AuthenticationError,
+    ClusterError,
+    ClusterUnreachableError,
+    FlowyarnError,
+)
 from flowyarn.hadoop.security.gssapi import GssError
 from flowyarn.hadoop.security.kerberos import to_authentication_error
 from flowyarn.hadoop.security.tokens import Token
@@ -346,6 +351,15 @@ class _NotActiveError(Exception):
 
 #: All requests share one client, because its cookies avoid repeated Kerberos authentication.
 _CLIENT = HadoopWebClient(headers={"Accept": "application/json"})
+
+
+def daemon_settings(url: str) -> dict[str, str]:
+    """Return the configuration of the Hadoop daemon at `url`, or nothing if it is unavailable."""
+    try:
+        properties = _send_request(f"{url}/conf?format=json", False, "GET", None)["properties"]
+        return {entry["key"]: str(entry["value"]) for entry in properties}
+    except (_NotActiveError, FlowyarnError, KeyError, TypeError, ValueError):
+        return {}
 
 
 def _send_request(url: str, missing: bool, method: str, body: bytes | None) -> Any:

@@ -34,7 +34,7 @@ from urllib.parse import urlsplit
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.config.memory import MIB, SKEIN_BYTES
+from flowyarn.config.memory import SKEIN_BYTES
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.hadoop.application_directory import (
     SECRET_FILE,
@@ -67,6 +67,7 @@ from flowyarn_engine.entrypoint.modes import (
 )
 from flowyarn_engine.entrypoint.process import log_file, run_process
 from flowyarn_engine.entrypoint.specification import Specification
+from flowyarn_engine.entrypoint.yarn.address_space import AddressSpace
 from flowyarn_engine.entrypoint.yarn.container import YarnContainer
 from flowyarn_engine.entrypoint.yarn.supervisor import (
     HANG_VARIABLE,
@@ -280,7 +281,7 @@ class _Attempt:
         if survivors:
             logger.info("Adopting TaskManagers %s", ", ".join(survivors))
         own_ip = await asyncio.to_thread(_own_ip, configuration, container)
-        job_manager_mib = configuration.get(options.JOBMANAGER_MEMORY) // MIB
+        job_manager_mib = self._specification.master_memory_mib
         checks_queue = configuration.get(options.YARN_QUEUE_CHECK)
         driver = YarnDriver(
             self._yarn,
@@ -306,6 +307,7 @@ class _Attempt:
             ),
             persistence=persistence,
             driver=driver,
+            admit=AddressSpace(self._specification.master_virtual_memory_mib).admit,
             workers=worker_settings(
                 configuration,
                 minimum=self._specification.minimum_workers(configuration),

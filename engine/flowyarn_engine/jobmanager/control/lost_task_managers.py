@@ -39,9 +39,10 @@ class _Cause(Struct, frozen=True):
 _CAUSES: Final = (
     _Cause(
         "too much virtual memory",
-        "virtual memory is reserved address space, not used memory; set "
-        "yarn.nodemanager.vmem-check-enabled to false or raise yarn.nodemanager.vmem-pmem-ratio on "
-        "the NodeManagers, or raise taskmanager.memory.process.size",
+        "YARN also limits address space, which libraries, threads and child processes reserve "
+        "without using it; raise taskmanager.memory.process.size or lower "
+        "taskmanager.numberOfTaskSlots, or ask an administrator to raise "
+        "yarn.nodemanager.vmem-pmem-ratio or set yarn.nodemanager.vmem-check-enabled to false",
     ),
     _Cause(
         "too much memory|out of memory",

@@ -19,6 +19,7 @@ from flowyarn.deployment.yarn.environment.elf import read_dynamic, runpath_to_rp
 from flowyarn.deployment.yarn.environment.glibc import glibc_members
 from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch
+from flowyarn.hadoop.security import gssapi
 
 #: Directories in a YARN container. ENVIRONMENT holds the unpacked interpreter and installed
 #: packages. SOURCES, next to it, holds flowyarn and the editable packages.
@@ -47,7 +48,9 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
     files = {name: Path(path) for name, path in installation.environment.items()}
     binaries = [installation.interpreter, *_binaries(installation.environment)]
     search = LibrarySearch(installation.interpreter)
-    libraries = search.closure(binaries, installation.site_directories)
+    # No binary names the Kerberos library, which the clients of Hadoop and Kafka load on demand.
+    libraries = search.loaded_by_name(gssapi.LIBRARY)
+    libraries |= search.closure(binaries, installation.site_directories)
     members = [
         *_interpreter(installation),
         *glibc_members([*binaries, *libraries.values(), *_binaries(installation.sources)]),

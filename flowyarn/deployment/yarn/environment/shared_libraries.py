@@ -68,6 +68,11 @@ class LibrarySearch:
                     todo.append(path)
         return libraries
 
+    def loaded_by_name(self, name: str) -> dict[str, Path]:
+        """Return a library that is loaded at run time and its dependencies, if it is installed."""
+        path = self._find(name, self._program, self._program_dynamic)
+        return {} if path is None else {name: path, **self.closure([path], ())}
+
     def _find(self, name: str, binary: Path, dynamic: Dynamic) -> Path | None:
         binary_paths = dynamic.runpath or dynamic.rpath
         program_paths = self._program_dynamic.rpath or self._program_dynamic.runpath

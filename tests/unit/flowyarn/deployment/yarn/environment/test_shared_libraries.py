@@ -47,3 +47,5 @@ def test_transitive_libraries_are_resolved_in_loader_order(
     assert libraries == {"libpy.so": python / "bin/../lib/libpy.so"}
     libraries = search.closure([packages / "x.so", packages / "y.so"], [packages])
     assert libraries == {"libb.so": system / "libb.so", "liba.so": system / "liba.so"}
+    assert search.loaded_by_name("libb.so") == libraries
+    assert search.loaded_by_name("libnowhere.so") == {}

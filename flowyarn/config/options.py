@@ -1231,10 +1231,16 @@ KERBEROS_PRINCIPAL: ConfigOption[str | None] = _option(
     "security.kerberos.login.principal", _STRING, None,
     description="Kerberos principal to log in as. Defaults to the first principal in the keytab.",
 )
+KERBEROS_CONTEXTS: ConfigOption[str | None] = _option(
+    "security.kerberos.login.contexts", _STRING, None,
+    description="Comma-separated login contexts that use the keytab. With `KafkaClient`, the Kafka "
+    "connector logs in with the keytab, and on YARN the keytab is shipped to the TaskManagers. "
+    "Other contexts are ignored with a warning.",
+)
 KERBEROS_CONF: ConfigOption[str | None] = _option(
     "security.kerberos.krb5-conf.path", _STRING, None,
     description="Path of the Kerberos configuration file, if it is not /etc/krb5.conf. On YARN, "
-    "the file is also shipped to the JobManager.",
+    "the file is shipped to all containers.",
 )
 KERBEROS_FILE_SYSTEMS: ConfigOption[list[str] | None] = _option(
     "security.kerberos.access.hadoopFileSystems", _LIST, None,

@@ -42,6 +42,11 @@ JOB_FILE = "job.zip"
 #: The directory with the client's Hadoop configuration.
 HADOOP_DIRECTORY = "hadoop-conf"
 KEYTAB_FILE, KRB5_FILE = "krb5.keytab", "krb5.conf"
+#: The keytab for Kafka, which all containers receive if the user opts in.
+KAFKA_KEYTAB_FILE = "krb5-kafka.keytab"
+#: The client's Kerberos configuration, for the settings that the node's configuration lacks.
+CLIENT_KRB5_FILE = "krb5-client.conf"
+SYSTEM_KRB5_PATH = "/etc/krb5.conf"
 #: The file with a container's copy of the Hadoop delegation tokens. Each container writes this file
 #: itself. A token is listed under every name of its NameNode, so that hdfs-native finds it.
 TOKENS_FILE = "hadoop-tokens"

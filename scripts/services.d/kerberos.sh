@@ -9,7 +9,7 @@ PATH="$PATH:/usr/sbin"
 
 address() { echo "127.0.0.1:$port, KRB5_CONFIG=$KRB5_CONFIG"; }
 
-# krb5-user provides kinit, which Kafka clients need.
+# krb5-user provides kinit, which some tests use.
 install() {
     if ! { command -v krb5kdc && command -v kadmin.local && command -v kinit; } >/dev/null; then
         apt krb5-kdc krb5-admin-server krb5-user

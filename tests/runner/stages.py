@@ -12,15 +12,12 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from requirements import UNAVAILABLE, missing_requirement
-
 ROOT = Path(__file__).parents[2]
 
 SUITES = {
     "core": "unit tests, simulator, doctests, embedded jobs, standalone clusters, random SQL",
     "slow": "longer tests that need only Python",
     "external": "Kafka, databases, Hive, search servers, a browser",
-    "kafka-gssapi": "Kafka with Kerberos",
     "hadoop": "HDFS and YARN, with and without Kerberos",
     "network": "network faults between hosts made from namespaces; needs root",
     "plugins": "the packages in plugins/",
@@ -86,12 +83,6 @@ def stages() -> list[Stage]:
         Stage("hadoop", ["hadoop", "extended"], ["tests/e2e"], clusters, in_background=True),
         Stage("unit", general, ["tests/unit", "tests/sim"], computing),
         Stage("integration", general, ["tests/integration", "tests/parity"], waiting),
-        Stage(
-            "kafka-gssapi",
-            ["kafka-gssapi"],
-            ["tests/integration/connectors/test_kafka_kerberos.py"],
-            set_up=_kafka_client_with_gssapi,
-        ),
         Stage("network", ["network", "extended"], ["tests/network"], waiting),
         *map(_plugin_stage, plugins),
         Stage(
@@ -108,16 +99,6 @@ def stages() -> list[Stage]:
 
 def _first_on_path(directory: str) -> dict[str, str]:
     return {"PYTHONPATH": os.pathsep.join(filter(None, [directory, os.environ.get("PYTHONPATH")]))}
-
-
-@contextmanager
-def _kafka_client_with_gssapi() -> Iterator[Interpreter]:
-    result = subprocess.run(["scripts/install-kafka-gssapi"], capture_output=True, text=True)
-    print(result.stderr, end="", file=sys.stderr)
-    if result.returncode == UNAVAILABLE:
-        raise UnavailableError(missing_requirement(result))
-    result.check_returncode()
-    yield Interpreter(environ=_first_on_path(result.stdout.strip()))
 
 
 def _plugin_stage(plugin: Path) -> Stage:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+import psutil
 from deadline import DEADLINE_S
 from services import Service
 
@@ -49,20 +51,27 @@ class KafkaServer(Service):
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)
         self._replicas = min(len(ports), 3)
 
+    def use_version(self, version: str) -> None:
+        """Select the broker's version. Call this before `trust` and before starting the broker."""
+        self._environ["KAFKA_VERSION"] = version
+
     def trust(self, realm: Path) -> dict[str, str]:
         """Accept users of the Kerberos realm in directory `realm`. Call this before starting.
 
         Returns:
-            The Java client properties that a Flink program would use for such a user.
+            The Java client properties that a Flink program would use, without credentials.
         """
         self._environ["KAFKA_KERBEROS"] = str(realm)
-        login = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true"
-        return {
+        properties = {
             "bootstrap.servers": self._tls_address,
-            "security.protocol": "SASL_SSL",
+            "security.protocol": "SASL_PLAINTEXT",
             "sasl.mechanism": "GSSAPI",
             "sasl.kerberos.service.name": "kafka",
-            "sasl.jaas.config": f'{login} keyTab="{realm}/flow.keytab" principal="flow@FLOW.TEST";',
+        }
+        if self._environ.get("KAFKA_VERSION", "").startswith("2."):
+            return properties
+        return properties | {
+            "security.protocol": "SASL_SSL",
             "ssl.truststore.type": "PEM",
             "ssl.truststore.location": self._certificate,
         }
@@ -130,6 +139,21 @@ class KafkaServer(Service):
                     ended += 1
         consumer.close()
         return messages
+
+    def read_with_java(self, topic: str, count: int) -> list[str]:
+        """Return the first `count` committed values of partition 0, as a 2.x broker's own consumer
+        reads them.
+        """
+        command = psutil.Process(self._started).cmdline()
+        consumer = [
+            *command[: command.index("kafka.Kafka")],
+            *("kafka.tools.ConsoleConsumer", "--bootstrap-server", self.address, "--topic", topic),
+            *("--partition", "0", "--offset", "earliest", "--max-messages", str(count)),
+            *("--isolation-level", "read_committed"),
+        ]
+        return subprocess.run(
+            consumer, capture_output=True, text=True, check=True, timeout=DEADLINE_S
+        ).stdout.split()
 
     def committed(self, group: str, topic: str, partitions: int = 1) -> list[int]:
         """Return a group's committed offset per partition, or -1001 where it has none."""

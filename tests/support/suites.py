@@ -30,8 +30,6 @@ def suite_of(item: pytest.Item) -> str:
         return "kubernetes"
     if item.path.is_relative_to(_TESTS / "network"):
         return "network"
-    if item.get_closest_marker("kafka_gssapi"):
-        return "kafka-gssapi"
     if item.get_closest_marker("external") or servers_of(item):
         return "external"
     return "slow" if _is_marked(item, "slow") else "core"

@@ -34,6 +34,7 @@ from flowyarn.system.termination import is_user_interrupt
 from flowyarn.version import __version__
 from flowyarn_engine.coordination.runner import ThreadCoordinatorHost
 from flowyarn_engine.entrypoint.embedded_job import EmbeddedJobClient, execution_result
+from flowyarn_engine.entrypoint.kafka_login import install_kafka_login
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.views import JobView
 from flowyarn_engine.rpc import auth
@@ -115,6 +116,7 @@ class MiniCluster:
         Raises:
             FlowyarnError: If the job is rejected.
         """
+        install_kafka_login(self._configuration)
         slots = slots_needed(built.graph)
         on_main = threading.current_thread() is threading.main_thread()
         in_process = attached and on_main and slots == 1

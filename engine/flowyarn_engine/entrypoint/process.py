@@ -28,6 +28,7 @@ from flowyarn.hadoop.hdfs import DATA_NODE_TIMEOUT_VARIABLE
 from flowyarn.system.shipped_glibc import shipped_glibc
 from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.user import user_name
+from flowyarn_engine.entrypoint.kafka_login import install_kafka_login
 from flowyarn_engine.taskmanager.diagnostics import log_handlers
 from flowyarn_engine.taskmanager.diagnostics.output import rotate_standard_streams
 from flowyarn_engine.taskmanager.diagnostics.task_logging import (
@@ -82,6 +83,7 @@ def run_process(
         if glibc := shipped_glibc():
             logger.info("The node's glibc is too old; using the client's in %s", glibc)
         _log_in_to_kerberos(configuration)
+        install_kafka_login(configuration)
         asyncio.run(_run(configuration, main, end_s))
     except FlowyarnError as error:
         if logging.root.handlers:  # without handlers, logging would duplicate the message on stderr

@@ -6,8 +6,10 @@ import importlib.util
 import logging
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from flowyarn.connectors.kafka.kerberos import LOGIN_HINT, RelayProcess, relay_for, uses_kerberos
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
 from flowyarn.system.dead_connections import detect_dead_connections
 from flowyarn.system.extras import install_hint
@@ -55,8 +57,14 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
 
     shrink_native_stacks()  # each client has one thread per broker
     settings: dict[str, Any] = {**CONNECTING, **properties}
-    servers = str(settings.get("bootstrap.servers", "")).split(",")
-    detect_dead_connections(server if ":" in server else f"{server}:9092" for server in servers)
+    if uses_kerberos(settings):
+        relay = relay_for(settings)
+        settings = relay.client_settings(settings)
+        if "error_cb" in settings:
+            settings["error_cb"] = partial(_report_with_cause, relay, settings["error_cb"])
+    else:
+        servers = str(settings.get("bootstrap.servers", "")).split(",")
+        detect_dead_connections(server if ":" in server else f"{server}:9092" for server in servers)
     if "debug" in properties:
         settings["logger"] = logger
     else:
@@ -67,15 +75,21 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
     except KafkaException as error:
         text = _text(error.args[0])
         hint = None
-        if "GSSAPI" in text:
-            hint = (
-                "install librdkafka-dev from Confluent's packages, and build the client against "
-                "it: pip install --force-reinstall --no-deps --no-binary confluent-kafka "
-                "confluent-kafka"
-            )
-        elif "No such configuration property" in text:
+        if "No such configuration property" in text:
             hint = "correct the name of the property, or remove the property"
         raise ConfigurationError(f"invalid Kafka client properties: {text}", hint=hint) from error
+
+
+def _report_with_cause(
+    relay: RelayProcess, report: Callable[[KafkaError], None], error: KafkaError
+) -> None:
+    """Report the relay's failure instead of the client's, which describes the local connection."""
+    from confluent_kafka import KafkaError
+
+    is_about_relay = error.name() in ("_TRANSPORT", "_ALL_BROKERS_DOWN", "_AUTHENTICATION")
+    if is_about_relay and not error.fatal() and (failure := relay.last_failure()):
+        error = KafkaError(getattr(KafkaError, failure[0]), failure[1])
+    report(error)
 
 
 class Connection:
@@ -91,6 +105,7 @@ class Connection:
     def __init__(self, properties: Mapping[str, str]) -> None:
         self.address = properties.get("bootstrap.servers", "")
         self._user = properties.get("sasl.username")
+        self._uses_kerberos = uses_kerberos(properties)
         self.last: KafkaError | None = None
         self._log_at = 0.0
 
@@ -112,6 +127,12 @@ class Connection:
         cause = self.last or error
         name, text = cause.name(), _text(cause)
         if name in ("_AUTHENTICATION", "SASL_AUTHENTICATION_FAILED"):
+            if self._uses_kerberos:
+                return InputError(
+                    f"Kerberos authentication to Kafka at {self.address} failed",
+                    detail=text,
+                    hint=LOGIN_HINT,
+                )
             identity = f"the user {self._user}" if self._user else "the login"
             return InputError(
                 f"Kafka at {self.address} rejected {identity}",

@@ -15,18 +15,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, Final, TypeVar
 
-from flowyarn.connectors.kafka.kerberos import (
-    KEYTAB,
-    KINIT,
-    PRINCIPAL,
-    log_in,
-    require_gssapi,
-    uses_kerberos,
-)
+from flowyarn.connectors.kafka.kerberos import relay_for, uses_kerberos
 from flowyarn.connectors.kafka.transactions import (
     Transaction,
     TransactionState,
     Unavailable,
+    UnsupportedBrokerError,
 )
 from flowyarn.errors import ConfigurationError
 from flowyarn.system.extras import install_hint
@@ -34,19 +28,17 @@ from flowyarn.system.extras import install_hint
 T = TypeVar("T")
 
 
-def require_kafka_python(settings: Mapping[str, Any]) -> None:
-    """Check that kafka-python (and gssapi, for Kerberos) is installed, without importing it.
+def require_kafka_python() -> None:
+    """Check that kafka-python is installed, without importing it.
 
     Raises:
-        ConfigurationError: If a required package is not installed.
+        ConfigurationError: If the package is not installed.
     """
     if importlib.util.find_spec("kafka") is None:
         raise ConfigurationError(
             "exactly-once writes to Kafka require the package kafka-python",
             hint=install_hint("kafka"),
         )
-    if uses_kerberos(settings):
-        require_gssapi()
 
 
 @cache
@@ -74,7 +66,6 @@ _TIMEOUTS: Final = {
 _NAMES: Final = {
     "bootstrap.servers": "bootstrap_servers",
     "client.id": "client_id",
-    "sasl.kerberos.service.name": "sasl_kerberos_service_name",
     "sasl.mechanism": "sasl_mechanism",
     "sasl.mechanisms": "sasl_mechanism",
     "sasl.password": "sasl_plain_password",
@@ -86,9 +77,9 @@ _NAMES: Final = {
     "ssl.key.location": "ssl_keyfile",
     "ssl.key.password": "ssl_password",
 }
+#: The prefix of settings that have no effect unless the client connects through the relay.
+_KERBEROS: Final = "sasl.kerberos."
 _CHECK_NAMES: Final = "ssl.endpoint.identification.algorithm"
-#: Settings not passed to kafka-python, because only `log_in` or librdkafka uses them.
-_NOT_PASSED: Final = (KEYTAB, PRINCIPAL, KINIT, "sasl.kerberos.min.time.before.relogin")
 
 
 def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -103,7 +94,7 @@ def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
             options[_NAMES[key]] = value
         elif key == _CHECK_NAMES:
             options["ssl_check_hostname"] = value != "none"
-        elif key.startswith(("ssl.", "sasl.", "enable.ssl.")) and key not in _NOT_PASSED:
+        elif key.startswith(("ssl.", "sasl.", "enable.ssl.")) and not key.startswith(_KERBEROS):
             raise ConfigurationError(
                 f"{key} cannot be used with exactly-once writes to Kafka",
                 detail="the client that commits transactions has no such setting",
@@ -112,10 +103,6 @@ def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
     options["bootstrap_servers"] = str(options["bootstrap_servers"]).split(",")
     if "security_protocol" in options:
         options["security_protocol"] = options["security_protocol"].upper()
-    if uses_kerberos(settings):
-        options["sasl_mechanism"] = "GSSAPI"
-        # Librdkafka's default, which kafka-python lacks.
-        options.setdefault("sasl_kerberos_service_name", "kafka")
     return options
 
 
@@ -130,7 +117,6 @@ class KafkaCoordinators:
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         self._settings = settings
-        self._options = client_options(settings)
         self._lock = threading.Lock()
         self._admin: Any = None
 
@@ -193,15 +179,26 @@ class KafkaCoordinators:
         errors = _kafka().errors
         try:
             return call(self._connected())
+        except (errors.IncompatibleBrokerVersion, errors.UnsupportedVersionError) as error:
+            raise UnsupportedBrokerError(
+                "exactly-once writes require Kafka 3.0 or later, but the brokers at "
+                f"{self._settings['bootstrap.servers']} are older",
+                detail=str(error),
+                hint="use the delivery guarantee at-least-once, or upgrade the brokers",
+            ) from error
         except (errors.RetriableError, OSError) as error:
             self.close()  # the next attempt looks up the coordinator again
-            raise Unavailable(f"{type(error).__name__}: {error}") from error
+            failure = uses_kerberos(self._settings) and relay_for(self._settings).last_failure()
+            reason = failure[1] if failure else f"{type(error).__name__}: {error}"
+            raise Unavailable(reason) from error
 
     def _connected(self) -> Any:
         with self._lock:
             if self._admin is None:
                 # kafka-python logs a line for each connection.
                 logging.getLogger("kafka").setLevel(logging.ERROR)
-                log_in(self._settings)
-                self._admin = _kafka().KafkaAdminClient(**self._options)
+                settings = self._settings
+                if uses_kerberos(settings):
+                    settings = relay_for(settings).client_settings(settings)
+                self._admin = _kafka().KafkaAdminClient(**client_options(settings))
             return self._admin

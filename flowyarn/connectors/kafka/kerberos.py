@@ -1,23 +1,41 @@
-"""Kerberos authentication for both Kafka clients.
-
-librdkafka runs `kinit` periodically by itself. This module runs it for kafka-python. Both clients
-read the ticket from the default credential cache (`KRB5CCNAME`).
-"""
+"""Kerberos authentication for both Kafka clients, through the relay process in `relay.py`."""
 
 from __future__ import annotations
 
-import importlib.util
+import atexit
+import json
+import os
 import subprocess
+import sys
+import threading
 from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
+import flowyarn
+from flowyarn.connectors.kafka.relay_settings import USER, RelaySettings
 from flowyarn.errors import ConfigurationError, InputError
+from flowyarn.hadoop.security.login_contexts import KEYTAB_VARIABLE, PRINCIPAL_VARIABLE
 
 KEYTAB: Final = "sasl.kerberos.keytab"
 PRINCIPAL: Final = "sasl.kerberos.principal"
-KINIT: Final = "sasl.kerberos.kinit.cmd"
+SERVICE: Final = "sasl.kerberos.service.name"
 
-_TIMEOUT_S: Final = 60
+LOGIN_HINT: Final = (
+    "start the cluster with security.kerberos.login.keytab and "
+    "security.kerberos.login.contexts: KafkaClient; check the principal, "
+    f"security.kerberos.krb5-conf.path and the property {SERVICE}"
+)
+
+_TLS_PREFIXES: Final = ("ssl.", "enable.ssl.")
+#: The environment variables that select a relay's realm and credentials.
+_VARIABLES: Final = ("KRB5_CONFIG", "KRB5CCNAME", "KRB5_CLIENT_KTNAME")
+#: The parent may have found flowyarn through an entry that it added to `sys.path`.
+_PROGRAM: Final = (
+    "import sys; sys.path.append(sys.argv[1]); "
+    "from flowyarn.connectors.kafka.relay import main; main()"
+)
 
 
 def uses_kerberos(settings: Mapping[str, Any]) -> bool:
@@ -28,45 +46,131 @@ def uses_kerberos(settings: Mapping[str, Any]) -> bool:
     return mechanism == "GSSAPI"
 
 
-def require_gssapi() -> None:
-    """Check that gssapi is installed, which kafka-python needs for Kerberos.
+def relay_settings(settings: Mapping[str, Any]) -> RelaySettings:
+    """Return the relay's part of librdkafka settings.
+
+    As in Flink, a keytab in the client's properties takes precedence over the cluster's keytab.
 
     Raises:
-        ConfigurationError: If the package is not installed.
+        ConfigurationError: If the relay does not implement one of the TLS properties.
     """
-    if importlib.util.find_spec("gssapi") is None:
+    from flowyarn.connectors.kafka.relay_tls import TLS_PROPERTIES
+
+    tls = {name: str(value) for name, value in settings.items() if name.startswith(_TLS_PREFIXES)}
+    if unsupported := sorted(tls.keys() - TLS_PROPERTIES):
         raise ConfigurationError(
-            "exactly-once writes to Kafka with Kerberos require the package gssapi",
-            hint="install libkrb5-dev (krb5-devel) and a C compiler, then: pip install gssapi",
+            f"the Kafka property {unsupported[0]} cannot be used with Kerberos",
+            hint=f"use {', '.join(sorted(TLS_PROPERTIES))}",
         )
+    if KEYTAB in settings:
+        keytab, principal = os.path.abspath(settings[KEYTAB]), settings.get(PRINCIPAL, "")
+    else:
+        keytab, principal = (os.getenv(name, "") for name in (KEYTAB_VARIABLE, PRINCIPAL_VARIABLE))
+    return RelaySettings(
+        servers=str(settings.get("bootstrap.servers", "")).replace(",", " ").split(),
+        service=settings.get(SERVICE, "kafka"),
+        keytab=keytab,
+        principal=principal,
+        tls=tls if settings["security.protocol"].upper() == "SASL_SSL" else None,
+    )
 
 
-def log_in(settings: Mapping[str, Any]) -> None:
-    """Obtain a Kerberos ticket with the configured keytab, if any.
+class RelayProcess:
+    """A running relay. The methods are thread-safe.
 
     Raises:
-        InputError: If no ticket can be obtained.
+        InputError: If the relay does not start.
     """
-    if not uses_kerberos(settings) or KEYTAB not in settings:
-        return
-    command = ["kinit", "-k", "-t", settings[KEYTAB]]
-    if PRINCIPAL in settings:
-        command.append(settings[PRINCIPAL])
-    try:
-        result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S)
-    except FileNotFoundError as error:
-        raise InputError(
-            "Kafka authentication with a keytab requires the command kinit",
-            hint="install krb5-user (krb5-workstation) on all machines of the cluster",
-        ) from error
-    except subprocess.TimeoutExpired as error:
-        raise InputError(
-            f"the KDC did not issue a ticket for Kafka within {_TIMEOUT_S} s"
-        ) from error
-    if result.returncode:
-        raise InputError(
-            f"cannot obtain a Kerberos ticket for Kafka with the keytab {settings[KEYTAB]}",
-            detail=result.stderr.strip(),
-            hint="check keyTab and principal in sasl.jaas.config; the keytab has to be at that "
-            "path on all machines of the cluster",
+
+    def __init__(self, settings: RelaySettings) -> None:
+        self._lock = threading.Lock()
+        self._process = subprocess.Popen(
+            [sys.executable, "-P", "-c", _PROGRAM, Path(flowyarn.__file__).parents[1]],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
         )
+        self._password, self._servers = self._request(settings._asdict())
+
+    @property
+    def is_running(self) -> bool:
+        """False once the process has exited."""
+        return self._process.poll() is None
+
+    def client_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Return librdkafka settings that connect to this relay instead of the brokers."""
+        replaced = ("sasl.", *_TLS_PREFIXES)
+        return {
+            **{name: value for name, value in settings.items() if not name.startswith(replaced)},
+            "bootstrap.servers": self._servers,
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "PLAIN",
+            "sasl.username": USER,
+            "sasl.password": self._password,
+        }
+
+    def last_failure(self) -> tuple[str, str] | None:
+        """Return the kind and description of the last failure of a broker that is still failing.
+
+        Raises:
+            InputError: If the relay has exited.
+        """
+        failures = self._request(None)
+        return tuple(failures[-1]) if failures else None
+
+    def close(self) -> None:
+        """Stop the relay, which disconnects its clients."""
+        with self._lock, suppress(BrokenPipeError), self._process:
+            self._process.kill()
+
+    def _request(self, request: object) -> Any:
+        stdin, stdout = self._process.stdin, self._process.stdout
+        assert stdin is not None and stdout is not None
+        with self._lock, suppress(BrokenPipeError, ValueError):
+            stdin.write(json.dumps(request).encode() + b"\n")
+            stdin.flush()
+            return json.loads(stdout.readline())
+        self.close()
+        raise InputError(
+            "the process that connects to Kafka with Kerberos has exited with code "
+            f"{self._process.returncode}",
+            hint="see the standard error output of the TaskManager or JobManager for the cause",
+        )
+
+
+_relays: dict[str, RelayProcess] = {}
+_relays_lock = threading.Lock()
+
+
+def relay_for(settings: Mapping[str, Any]) -> RelayProcess:
+    """Return this process's relay for librdkafka settings, and start it if necessary.
+
+    Clients share a relay, because an exactly-once sink creates a client for each transaction.
+
+    Raises:
+        ConfigurationError: If the settings are not supported or the keytab cannot be read.
+        InputError: If the relay does not start.
+    """
+    relayed = relay_settings(settings)
+    if relayed.keytab and not os.access(relayed.keytab, os.R_OK):
+        raise ConfigurationError(
+            f"cannot read the keytab {relayed.keytab} for Kafka on {os.uname().nodename}",
+            hint="on YARN, remove sasl.jaas.config, and set security.kerberos.login.keytab and "
+            "security.kerberos.login.contexts: KafkaClient to ship the keytab",
+        )
+    key = json.dumps([relayed, [os.getenv(name) for name in _VARIABLES]], sort_keys=True)
+    with _relays_lock:
+        if key in _relays and not _relays[key].is_running:
+            _relays.pop(key).close()
+        if key not in _relays:
+            _relays[key] = RelayProcess(relayed)
+        return _relays[key]
+
+
+@atexit.register
+def close_relays() -> None:
+    """Stop the relays of this process."""
+    while _relays:
+        _relays.popitem()[1].close()
+
+
+os.register_at_fork(after_in_child=_relays.clear)

@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from flowyarn.connectors.kafka.kerberos import KEYTAB, KINIT, PRINCIPAL, uses_kerberos
+from flowyarn.connectors.kafka.kerberos import KEYTAB, PRINCIPAL, SERVICE
 from flowyarn.errors import ConfigurationError
 
 logger = logging.getLogger(__name__)
@@ -54,6 +54,10 @@ _INEFFECTIVE_PREFIXES: Final = (
     # Properties of consumer group membership. The source assigns partitions itself.
     "internal.leave.group.on.close",
     "partition.assignment.strategy",
+    # The Kerberos library obtains and renews tickets by itself.
+    "sasl.kerberos.kinit.cmd",
+    "sasl.kerberos.min.time.before.relogin",
+    "sasl.kerberos.ticket.renew.",
     # Metrics and tuning of the Java client.
     "auto.include.jmx.reporter",
     "compression.gzip.level",
@@ -65,7 +69,6 @@ _INEFFECTIVE_PREFIXES: Final = (
     "metrics.",
     "partitioner.adaptive.partitioning.enable",
     "partitioner.availability.timeout.ms",
-    "sasl.kerberos.ticket.renew.",
     "sasl.login.connect.timeout.ms",
     "sasl.login.read.timeout.ms",
     "sasl.login.refresh.",
@@ -140,15 +143,6 @@ def client_properties(properties: Mapping[str, Any], *, drop: Iterable[str] = ()
     settings.update(_stores(user_properties))
     if "sasl.jaas.config" in user_properties:
         settings.update(_login(user_properties["sasl.jaas.config"]))
-    for name in (KEYTAB, "sasl.kerberos.principal", "sasl.kerberos.service.name"):
-        # librdkafka interpolates these values into a shell command.
-        if re.search(r"""[;&|<>`(){}\\"'\n]|\$[^@]""", settings.get(name, "")):
-            raise ConfigurationError(
-                f"the Kafka property {name} contains a shell metacharacter: {settings[name]!r}"
-            )
-    if uses_kerberos(settings) and KEYTAB not in settings:
-        # Without a keytab, rely on the user's existing ticket and make librdkafka's kinit a no-op.
-        settings.setdefault(KINIT, "true")
     if settings.get("ssl.endpoint.identification.algorithm") == "":
         settings["ssl.endpoint.identification.algorithm"] = "none"
     if "buffer.memory" in settings:
@@ -231,7 +225,7 @@ def _kerberos_properties(options: Mapping[str, str]) -> dict[str, str]:
         )
     if "keyTab" in options and "principal" not in options:
         raise ConfigurationError("sasl.jaas.config specifies a keyTab but no principal")
-    names = {"keyTab": KEYTAB, "principal": PRINCIPAL, "serviceName": "sasl.kerberos.service.name"}
+    names = {"keyTab": KEYTAB, "principal": PRINCIPAL, "serviceName": SERVICE}
     return {
         property_name: options[jaas_name]
         for jaas_name, property_name in names.items()

@@ -15,6 +15,7 @@ from flowyarn.connectors.kafka.coordinators import (
     client_options,
     require_kafka_python,
 )
+from flowyarn.connectors.kafka.kerberos import uses_kerberos
 from flowyarn.connectors.kafka.properties import client_properties
 from flowyarn.connectors.kafka.record_serialization import KafkaRecordSerializationSchema
 from flowyarn.connectors.kafka.transactions import (
@@ -23,6 +24,7 @@ from flowyarn.connectors.kafka.transactions import (
     Transaction,
     TransactionClient,
     Unavailable,
+    UnsupportedBrokerError,
     operator_of,
 )
 from flowyarn.errors import ConfigurationError, OutputError
@@ -96,8 +98,9 @@ class KafkaSink(Sink, SupportsPreprocessing):
             )
         if self._timeout_ms < TIMEOUT_MS_MIN:
             raise ConfigurationError(f"{TIMEOUT} must be at least {TIMEOUT_MS_MIN}")
-        client_options(self._settings)
-        require_kafka_python(self._settings)
+        if not uses_kerberos(self._settings):  # otherwise, the relay applies the security settings
+            client_options(self._settings)
+        require_kafka_python()
 
     @staticmethod
     def builder() -> KafkaSinkBuilder:
@@ -179,6 +182,8 @@ class KafkaSink(Sink, SupportsPreprocessing):
         client = self._client()
         try:
             count = client.clear(self._prefix, operator_of(sink_id), is_later)
+        except UnsupportedBrokerError:
+            pass  # the writers fail before they begin a transaction
         except (Unavailable, OutputError) as error:
             logger.warning(
                 "Cannot abort open transactions; consumers may block until they time out "

@@ -176,6 +176,7 @@ class ProducerFactory:
         self._client = client
         self._timeout_ms = timeout_ms
         self._id_count = 0
+        self._brokers_checked = False
         self._used: deque[str] = deque()
         self._id_lock = threading.Lock()  # guards the selection of a transactional ID
         self._pending_producers = [self._begin()]
@@ -236,6 +237,10 @@ class ProducerFactory:
         with self._id_lock:
             name, generation = self._free_id()
         producer = self._make(name, timeout_of(generation, self._timeout_ms))
+        if not self._brokers_checked:
+            # Reject brokers that are too old before a transaction begins. It could not be ended.
+            self._client.describe(name)
+            self._brokers_checked = True
         return InitializedProducer(name, generation, producer)
 
     def _free_id(self) -> tuple[str, int]:
@@ -246,10 +251,6 @@ class ProducerFactory:
                 return self._used.popleft(), (state.generation + 1) % GENERATIONS
             self._used.rotate(-1)  # this ID may never be free, so try another one next time
         name = self._name(self._id_count)
-        if self._id_count == 1:
-            # The first request loads kafka-python, which is slow. Send it now, while no record is
-            # waiting.
-            self._client.describe(name)
         self._id_count += 1
         return name, 0
 

@@ -280,3 +280,9 @@ class LostTransactionError(OutputError):
     """Kafka aborted a transaction that belongs to a completed checkpoint."""
 
     suppresses_restarts = True
+
+
+class UnsupportedBrokerError(OutputError):
+    """The brokers cannot describe or list transactions, which Kafka 3.0 added (KIP-664)."""
+
+    suppresses_restarts = True

@@ -22,6 +22,7 @@ from flowyarn.deployment.program.interrupts import postponed_interrupts
 from flowyarn.deployment.yarn.application_options import Acl, ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
+from flowyarn.deployment.yarn.kerberos_files import shared_kerberos_files
 from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
 from flowyarn.deployment.yarn.skein_client import CLASSES_FILE, ApplicationRequest
@@ -34,7 +35,6 @@ from flowyarn.hadoop.application_directory import (
     FILE_SYSTEMS_VARIABLE,
     HADOOP_DIRECTORY,
     KEYTAB_FILE,
-    KRB5_FILE,
     METASTORE_TOKEN_FILE,
     SECRET_FILE,
     SHIPPED_VARIABLE,
@@ -62,12 +62,6 @@ _TASK_MANAGER = "flowyarn_engine.entrypoint.yarn.task_manager"
 
 #: The YARN option that lets the ResourceManager replace an application's expired tokens.
 _NEW_TOKENS = "yarn.resourcemanager.proxy-user-privileges.enabled"
-#: The files that the JobManager needs for its own Kerberos login, mapped to the options that
-#: specify their local paths.
-_KERBEROS_FILES = {
-    KEYTAB_FILE: options.KERBEROS_KEYTAB,
-    KRB5_FILE: options.KERBEROS_CONF,
-}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -254,6 +248,7 @@ class YarnClusterDescriptor:
             HADOOP_DIRECTORY: str(directory / "hadoop.zip"),
             CONFIGURATION_FILE: _write_file(directory / CONFIGURATION_FILE, self._cluster_conf()),
             SECRET_FILE: _write_file(directory / SECRET_FILE, _new_secret()),
+            **shared_kerberos_files(self._configuration, directory),
         }
         hadoop = self._prepared.hadoop
         if hadoop.kerberos and (tokens := metastore_tokens(hadoop.user)):
@@ -301,12 +296,9 @@ class YarnClusterDescriptor:
         file_systems = get(options.KERBEROS_FILE_SYSTEMS) or []
         if self._prepared.hadoop.kerberos:
             environ[FILE_SYSTEMS_VARIABLE] = ";".join(file_systems)
-            if get(options.KERBEROS_KEYTAB):
+            if keytab := get(options.KERBEROS_KEYTAB):
                 environ[RENEWED_VARIABLE] = "1"
-            # Only the JobManager's container gets the Kerberos files.
-            for file, option in _KERBEROS_FILES.items():
-                if path := get(option):
-                    master[file] = path
+                master[KEYTAB_FILE] = keytab  # TaskManagers authenticate to Hadoop with tokens
         else:
             environ["HADOOP_USER_NAME"] = self._prepared.hadoop.user
         shipped.check_names(master)
@@ -380,7 +372,7 @@ class YarnClusterDescriptor:
             "taskmanager.numberOfTaskSlots": str(specification.slots),
             options.YARN_ATTEMPTS.key: str(self._options.attempts),
         }
-        if self._configuration.get(options.KERBEROS_KEYTAB):
+        if self._prepared.hadoop.kerberos and self._configuration.get(options.KERBEROS_KEYTAB):
             overrides[options.KERBEROS_PRINCIPAL.key] = principal()
         # Remove the high-availability type and the ZooKeeper options. Otherwise the cluster's
         # processes would look for their leader in ZooKeeper, which is not used on YARN.

@@ -29,6 +29,8 @@ _CREDENTIALS_EXPIRED: Final = 11
 _GSS_CODE, _MECHANISM_CODE = 1, 2
 #: Kerberos' error code for an expired ticket (KRB5KRB_AP_ERR_TKT_EXPIRED).
 _TICKET_EXPIRED: Final = -1765328352
+#: Kerberos' error code if no KDC responds (KRB5_KDC_UNREACH).
+_KDC_UNREACHABLE: Final = -1765328228
 
 
 class GssError(OSError):
@@ -36,11 +38,13 @@ class GssError(OSError):
 
     Attributes:
         expired: Whether the cause is an expired ticket.
+        kdc_unreachable: Whether the cause is that no KDC responded.
     """
 
-    def __init__(self, text: str, *, expired: bool = False) -> None:
+    def __init__(self, text: str, *, expired: bool = False, kdc_unreachable: bool = False) -> None:
         super().__init__(text)
         self.expired = expired
+        self.kdc_unreachable = kdc_unreachable
 
 
 @dataclass(frozen=True)
@@ -50,11 +54,13 @@ class Keytab:
     Attributes:
         principal: The principal whose key is used. If empty, the keytab's first principal is used.
         cache: The path of the ticket cache. MIT Kerberos refreshes tickets before they expire.
+        cache_type: "FILE", or "MEMORY" if `cache` names a cache inside this process.
     """
 
     path: str
     principal: str
     cache: str
+    cache_type: str = "FILE"
 
 
 @dataclass(frozen=True)
@@ -234,7 +240,8 @@ def _credential(keytab: Keytab | None) -> Iterator[c_void_p]:
     minor, credential = c_uint32(), c_void_p()
     store = None
     if keytab is not None:
-        store = byref(_key_values(client_keytab=keytab.path, ccache=f"FILE:{keytab.cache}"))
+        cache = f"{keytab.cache_type}:{keytab.cache}"
+        store = byref(_key_values(client_keytab=keytab.path, ccache=cache))
     with _name(keytab.principal if keytab else "", _PRINCIPAL) as name:
         arguments = (name, c_uint32(0), None, c_int(_INITIATE), store)
         _call("acquire_cred_from", minor, *arguments, byref(credential), None, None)
@@ -279,7 +286,10 @@ def _call(name: str, minor: c_uint32, *arguments: Any) -> int:
     reasons = [
         text for text in reversed(status_messages) if text not in ("", "Success", "Unknown error")
     ]
-    raise GssError(reasons[0] if reasons else f"GSS-API status {major:#x}", expired=expired)
+    reason = reasons[0] if reasons else f"GSS-API status {major:#x}"
+    # The library maps equal codes of different mechanisms to other numbers, so check the text too.
+    unreachable = code == _KDC_UNREACHABLE or "Cannot contact any KDC" in reason
+    raise GssError(reason, expired=expired, kdc_unreachable=unreachable)
 
 
 def _text(code: int, kind: int) -> str:

@@ -10,8 +10,9 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from flowyarn.errors import AuthenticationError, ConfigurationError
+from flowyarn.errors import AuthenticationError
 from flowyarn.hadoop.security import gssapi
+from flowyarn.hadoop.security.login_contexts import require_readable
 
 KEYTAB_KEY: Final = "security.kerberos.login.keytab"
 
@@ -32,11 +33,7 @@ def log_in(keytab: str | None, principal: str | None, conf: str | None) -> None:
         ConfigurationError: If a file is missing or unreadable.
         AuthenticationError: If Kerberos rejects the key.
     """
-    for path in filter(None, (keytab, conf)):
-        if not os.access(path, os.R_OK):
-            raise ConfigurationError(
-                f"{path} cannot be read", detail="the path is set by a security.kerberos.* option"
-            )
+    require_readable(keytab, conf)
     if conf is not None:
         os.environ["KRB5_CONFIG"] = conf
     if keytab is None:

@@ -2,117 +2,190 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
+import time
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
+from typing import Any, NamedTuple
 
+import psutil
 import pytest
-from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient
+from deadline import DEADLINE_S
+from kafka_copy import COUNT, VALUES, Copy, keytab_options, run_locally
 from kafka_server import KafkaServer
+from processes import await_condition
 from services import service_directory
 
-from flowyarn.common import SimpleStringSchema, Types, WatermarkStrategy
-from flowyarn.connectors.kafka.client import make_client
+from flowyarn.connectors.kafka.buffered_producer import BufferedProducer
+from flowyarn.connectors.kafka.client import Connection, make_client, request
 from flowyarn.connectors.kafka.coordinators import KafkaCoordinators
-from flowyarn.connectors.kafka.kerberos import KEYTAB, PRINCIPAL, log_in
+from flowyarn.connectors.kafka.kerberos import close_relays, relay_for
 from flowyarn.connectors.kafka.properties import client_properties
 from flowyarn.connectors.kafka.transactions import TransactionClient
-from flowyarn.datastream import StreamExecutionEnvironment
-from flowyarn.datastream.connectors.base import DeliveryGuarantee
-from flowyarn.datastream.connectors.kafka import (
-    KafkaOffsetsInitializer,
-    KafkaRecordSerializationSchema,
-    KafkaSink,
-    KafkaSource,
-)
-from flowyarn.errors import ConfigurationError, InputError
+from flowyarn.errors import FlowyarnError, InputError
 
 pytestmark = [pytest.mark.integration, pytest.mark.external]
 
-SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI"}
 
+class Secured(NamedTuple):
+    """A broker that accepts the users of a realm, and the client properties without a login."""
 
-def client_has_kerberos() -> bool:
-    """Return whether the Kafka client supports Kerberos. Source builds do, but wheels do not."""
-    try:
-        Consumer({"group.id": "any", "sasl.kerberos.kinit.cmd": "true", **SASL}).close()
-    except KafkaException:
-        return False
-    return True
+    server: KafkaServer
+    properties: dict[str, str]
+    realm: Path
 
-
-@pytest.fixture(autouse=True)
-def tickets(realm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Configure an initially empty ticket cache and return its path."""
-    monkeypatch.setenv("KRB5_CONFIG", str(realm / "krb5.conf"))
-    monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/tickets")
-    return tmp_path / "tickets"
-
-
-def test_keytab_login_obtains_ticket(realm: Path, tickets: Path) -> None:
-    settings = {**SASL, KEYTAB: str(realm / "flow.keytab")}
-    log_in({**settings, PRINCIPAL: "flow@FLOW.TEST"})
-    listing = subprocess.run(["klist"], capture_output=True, text=True, check=True).stdout
-    assert "Default principal: flow@FLOW.TEST" in listing
-    with pytest.raises(InputError, match="cannot obtain a Kerberos ticket .* keytab") as raised:
-        log_in({**settings, PRINCIPAL: "nobody@FLOW.TEST"})
-    assert "nobody" in str(raised.value.detail)
-
-
-@pytest.mark.skipif(client_has_kerberos(), reason="needs a Kafka client without Kerberos")
-def test_kafka_library_built_without_kerberos_fails_with_an_installation_hint() -> None:
-    with pytest.raises(ConfigurationError, match="GSSAPI") as raised:
-        make_client(Consumer, {"group.id": "any", **SASL})
-    assert "--no-binary confluent-kafka" in str(raised.value.hint)
+    def settings(self, principal: str = "flow@FLOW.TEST", **changes: str) -> dict[str, str]:
+        """Return librdkafka settings with a keytab in `sasl.jaas.config`."""
+        login = (
+            "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true "
+            f'keyTab="{self.realm}/flow.keytab" principal="{principal}";'
+        )
+        return client_properties({**self.properties, "sasl.jaas.config": login, **changes})
 
 
 @pytest.fixture(scope="module")
-def kafka_of_realm(realm: Path) -> Iterator[tuple[KafkaServer, dict[str, str]]]:
-    """Start a Kerberos-secured broker and yield it with a user's client properties."""
-    assert client_has_kerberos(), "run these tests with scripts/test --suite kafka-gssapi"
+def secured(realm: Path) -> Iterator[Secured]:
     with service_directory() as directory:
         server = KafkaServer("kafka", directory)
         properties = server.trust(realm)
         server.start()
-        yield server, properties
+        yield Secured(server, properties, realm)
         server.stop()
 
 
-@pytest.mark.kafka_gssapi
-def test_client_that_manages_kafka_transactions_authenticates_with_kerberos(
-    kafka_of_realm: tuple[KafkaServer, dict[str, str]],
+@pytest.fixture(autouse=True)
+def _without_ticket(realm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setenv("KRB5_CONFIG", str(realm / "krb5.conf"))
+    monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/tickets")
+    yield
+    close_relays()
+
+
+def cluster_id(settings: dict[str, Any], retry_timeout_s: float = DEADLINE_S) -> str:
+    """Connect a new client and return the ID of the Kafka cluster."""
+    connection = Connection(settings)
+    admin = make_client(AdminClient, {**settings, "error_cb": connection.on_error})
+    metadata = request(admin, connection, lambda: admin.list_topics(timeout=1), retry_timeout_s)
+    return str(metadata.cluster_id)
+
+
+def relay_process() -> psutil.Process:
+    children = psutil.Process().children()
+    [relay] = [child for child in children if "kafka.relay" in " ".join(child.cmdline())]
+    return relay
+
+
+def test_keytab_and_login_context_suffice_for_exactly_once_after_a_crash(
+    secured: Secured, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    _, properties = kafka_of_realm
-    client = TransactionClient(KafkaCoordinators(client_properties(properties)))
+    monkeypatch.delenv("KRB5_CONFIG")
+    copy = Copy(secured.server, tmp_path)
+    ran = run_locally(copy.arguments(secured.properties, options=keytab_options(secured.realm)))
+    assert ran.returncode == 0, ran.stderr
+    assert copy.written() == VALUES
+    assert 0 < secured.server.committed(copy.input, copy.input)[0] <= COUNT
+    assert not (tmp_path / "tickets").exists()
+
+
+@pytest.mark.extended
+def test_keytab_is_not_used_without_the_login_context(secured: Secured, tmp_path: Path) -> None:
+    options = keytab_options(secured.realm)
+    del options["security.kerberos.login.contexts"]
+    copy = Copy(secured.server, tmp_path)
+    ran = run_locally(copy.arguments(secured.properties, options=options, restarts=0))
+    assert "Kerberos authentication to Kafka at" in ran.stderr
+    assert "security.kerberos.login.contexts: KafkaClient" in ran.stderr
+
+
+def test_both_clients_use_the_ticket_cache_without_a_keytab(secured: Secured) -> None:
+    subprocess.run(["kinit", "-kt", secured.realm / "flow.keytab", "flow"], check=True)
+    settings = client_properties(secured.properties)
+    assert cluster_id(settings) == secured.server.admin.list_topics().cluster_id
+    client = TransactionClient(KafkaCoordinators(settings))
     assert client.clear("orders", "0a", lambda _: False) == 0
     client.close()
 
 
-@pytest.mark.kafka_gssapi
-@pytest.mark.parametrize("has_ticket", [False, True], ids=["by keytab", "by ticket"])
-def test_kafka_to_kafka_job_runs_with_kerberos(
-    kafka_of_realm: tuple[KafkaServer, dict[str, str]], has_ticket: bool
+def test_large_messages_pass_the_relay_unchanged(secured: Secured) -> None:
+    from confluent_kafka import Consumer, Producer, TopicPartition
+
+    topic, values = secured.server.new_topic(), [os.urandom(900_000) for _ in range(10)]
+    producer = make_client(Producer, secured.settings())
+    for value in values:
+        producer.produce(topic, value)
+    assert producer.flush(DEADLINE_S) == 0
+    assert [message.value() for message in secured.server.read(topic)] == values
+    consumer = make_client(Consumer, {**secured.settings(), "group.id": topic})
+    consumer.assign([TopicPartition(topic, 0, 0)])
+    assert [message.value() for message in consumer.consume(10, DEADLINE_S)] == values
+    consumer.close()
+
+
+@pytest.mark.extended
+def test_keytab_login_outlives_its_tickets(
+    secured: Secured, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    server, properties = kafka_of_realm
-    if has_ticket:
-        log_in(client_properties(properties))
-        login = "com.sun.security.auth.module.Krb5LoginModule required useTicketCache=true;"
-        properties = {**properties, "sasl.jaas.config": login}
-    read, written = server.new_topic(), server.new_topic()
-    server.write(read, map(str, range(1_000)))
-    env = StreamExecutionEnvironment.get_execution_environment()
-    env.enable_checkpointing(100)
-    source = KafkaSource.builder().set_properties(properties).set_topics(read)
-    source.set_value_only_deserializer(SimpleStringSchema())
-    source.set_bounded(KafkaOffsetsInitializer.latest())
-    schema = KafkaRecordSerializationSchema.builder().set_topic(written)
-    schema.set_value_serialization_schema(SimpleStringSchema())
-    sink = KafkaSink.builder().set_record_serializer(schema.build())
-    for name, value in properties.items():
-        sink.set_property(name, value)
-    sink.set_delivery_guarantee(DeliveryGuarantee.EXACTLY_ONCE)
-    sink.set_transactional_id_prefix(written)
-    values = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "input")
-    values.map(lambda value: value, output_type=Types.STRING()).sink_to(sink.build())
-    env.execute()
-    assert [int(message.value()) for message in server.read(written)] == list(range(1_000))
+    (tmp_path / "short.conf").write_text("[libdefaults]\nticket_lifetime = 4s\nclockskew = 1\n")
+    monkeypatch.setenv("KRB5_CONFIG", f"{tmp_path}/short.conf:{secured.realm}/krb5.conf")
+    subprocess.run(["kinit", "-kt", secured.realm / "flow.keytab", "flow"], check=True)
+    with_ticket = client_properties(secured.properties)
+    assert cluster_id(secured.settings()) == cluster_id(with_ticket)
+    time.sleep(6)  # until both logins' tickets have expired
+    with pytest.raises(InputError, match="expired"):
+        cluster_id(with_ticket)
+    assert cluster_id(secured.settings())
+
+
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"principal": "unknown@FLOW.TEST"}, "(?s)Kerberos authentication to Kafka.*unknown@"),
+        ({"sasl.kerberos.service.name": "other"}, "other/127.0.0.1.* not found"),
+        ({"sasl.kerberos.service.name": "hive"}, "Kerberos authentication to Kafka at 127"),
+        ({"ssl.truststore.location": "/missing.pem"}, "(?s)TLS connection.*/missing.pem"),
+        ({"ssl.ca.pem": "nonsense"}, "cannot establish a TLS connection"),
+        ({"ssl.providers": "legacy"}, "ssl.providers cannot be used with Kerberos"),
+        ({"security.protocol": "SASL_PLAINTEXT"}, "may require TLS"),
+        ({"bootstrap.servers": "127.0.0.1:1"}, "(?s)cannot be reached.*127.0.0.1:1: "),
+    ],
+    ids=["principal", "service", "key", "no CA", "bad CA", "property", "protocol", "port"],
+)
+def test_connection_failure_names_its_cause(
+    secured: Secured, changes: dict[str, str], message: str
+) -> None:
+    with pytest.raises(FlowyarnError, match=message):
+        cluster_id(secured.settings(**changes), retry_timeout_s=3)
+
+
+def test_broker_with_an_untrusted_certificate_is_rejected(secured: Secured) -> None:
+    settings = secured.settings()
+    del settings["ssl.ca.location"]
+    with pytest.raises(InputError, match="CERTIFICATE_VERIFY_FAILED"):
+        cluster_id(settings)
+
+
+def test_relay_rejects_a_local_client_without_its_password(secured: Secured) -> None:
+    settings = relay_for(secured.settings()).client_settings({"log_level": 0})
+    assert AdminClient(settings).list_topics(timeout=DEADLINE_S).brokers
+    with pytest.raises(KafkaException):
+        AdminClient({**settings, "sasl.password": "0" * 32}).list_topics(timeout=1)
+    with pytest.raises(KafkaException):
+        AdminClient({**settings, "security.protocol": "PLAINTEXT"}).list_topics(timeout=1)
+    sockets = relay_process().net_connections()
+    assert {entry.laddr.ip for entry in sockets if not entry.raddr} == {"127.0.0.1"}
+
+
+def test_client_fails_if_its_relay_exits_and_the_next_client_gets_a_new_relay(
+    secured: Secured,
+) -> None:
+    producer = BufferedProducer(secured.settings(), nullcontext)
+    producer.connect(None)
+    relay_process().kill()
+    with pytest.raises(InputError, match="has exited with code -9"):
+        await_condition(lambda: bool(producer.poll()))  # type: ignore[func-returns-value]
+    assert cluster_id(secured.settings())

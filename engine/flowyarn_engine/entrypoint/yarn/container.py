@@ -10,11 +10,16 @@ from pathlib import Path
 
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_directory import (
+    CLIENT_KRB5_FILE,
     FILE_SYSTEMS_VARIABLE,
     HADOOP_DIRECTORY,
+    KAFKA_KEYTAB_FILE,
+    KRB5_FILE,
     METASTORE_TOKEN_FILE,
+    SYSTEM_KRB5_PATH,
     TOKENS_FILE,
 )
+from flowyarn.hadoop.security.login_contexts import KEYTAB_VARIABLE
 from flowyarn.hadoop.security.tokens import (
     FILE_VARIABLE,
     Credentials,
@@ -88,6 +93,7 @@ class YarnContainer:
         os.environ.setdefault("HADOOP_USER_NAME", self.user)
         shrink_native_stacks()  # for gRPC; this process runs no user code
         self._name_tokens()
+        self._use_kerberos_files()
         for suffix, stream in (("out", sys.stdout), ("err", sys.stderr)):
             stream.flush()
             flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
@@ -101,6 +107,15 @@ class YarnContainer:
         for name in ("core-site.xml", "hdfs-site.xml"):
             site |= read_site(self.directory / HADOOP_DIRECTORY / name)
         return site
+
+    def _use_kerberos_files(self) -> None:
+        if (conf := self.directory / KRB5_FILE).exists():
+            os.environ["KRB5_CONFIG"] = str(conf)
+        elif (conf := self.directory / CLIENT_KRB5_FILE).exists():
+            # Kerberos skips missing files, and takes each value from the first file that has it.
+            os.environ["KRB5_CONFIG"] = f"{os.environ.get('KRB5_CONFIG', SYSTEM_KRB5_PATH)}:{conf}"
+        if (keytab := self.directory / KAFKA_KEYTAB_FILE).exists():
+            os.environ[KEYTAB_VARIABLE] = str(keytab)
 
     def _name_tokens(self) -> None:
         """Add host name aliases to the container's HDFS delegation tokens.

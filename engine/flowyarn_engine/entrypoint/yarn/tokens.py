@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
@@ -18,7 +17,7 @@ from typing import Final
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError
-from flowyarn.hadoop.application_directory import KEYTAB_FILE, KRB5_FILE
+from flowyarn.hadoop.application_directory import KEYTAB_FILE
 from flowyarn.hadoop.hdfs import retry_timeout_s
 from flowyarn.hadoop.security.gssapi import Keytab
 from flowyarn.hadoop.security.namenode_rpc import NameNode
@@ -72,15 +71,10 @@ def file_systems(site: Mapping[str, str], urls: Iterable[str]) -> Iterator[FileS
 
 
 def shipped_keytab(directory: Path, principal: str) -> Keytab | None:
-    """Return the keytab in the JobManager's container, or None if the application has none.
-
-    If a Kerberos configuration was shipped with the keytab, set `KRB5_CONFIG` to its path.
-    """
+    """Return the keytab in the JobManager's container, or None if the application has none."""
     path = directory / KEYTAB_FILE
     if not path.exists():
         return None
-    if (directory / KRB5_FILE).exists():
-        os.environ["KRB5_CONFIG"] = str(directory / KRB5_FILE)
     return Keytab(str(path), principal, str(directory / "kerberos-ticket"))
 
 

@@ -37,7 +37,6 @@ SCRAM = 'org.apache.kafka.common.security.scram.ScramLoginModule required userna
             {
                 "security.protocol": "SASL_SSL",
                 "sasl.kerberos.service.name": "kafka",
-                "sasl.kerberos.kinit.cmd": "true",  # A ticket already exists.
             },
         ),
         (

@@ -1,0 +1,21 @@
+"""The `KafkaClient` login context of a cluster's processes and of embedded jobs."""
+
+from __future__ import annotations
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.config import options
+from flowyarn.hadoop.security.login_contexts import includes_kafka, provide_to_kafka
+
+
+def install_kafka_login(configuration: Configuration) -> None:
+    """Give the keytab to the Kafka connector if `security.kerberos.login.contexts` asks for that.
+
+    Raises:
+        ConfigurationError: If the keytab or the Kerberos configuration cannot be read.
+    """
+    if includes_kafka(configuration.get(options.KERBEROS_CONTEXTS)):
+        provide_to_kafka(
+            configuration.get(options.KERBEROS_KEYTAB),
+            configuration.get(options.KERBEROS_PRINCIPAL),
+            configuration.get(options.KERBEROS_CONF),
+        )

@@ -1,0 +1,30 @@
+"""The values that a process and its Kerberos relay exchange."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+#: The SASL/PLAIN user name of the relay's clients.
+USER: Final = "relay"
+#: The kinds of connection failures, named after the equivalent error codes of librdkafka.
+LOGIN: Final = "_AUTHENTICATION"
+TLS: Final = "_SSL"
+TRANSPORT: Final = "_TRANSPORT"
+
+
+class RelaySettings(NamedTuple):
+    """The Kafka cluster that a relay connects to, and its credentials.
+
+    Attributes:
+        servers: The bootstrap servers.
+        service: The first component of the brokers' principals.
+        keytab: The path of the keytab. If empty, the relay uses the process's ticket cache.
+        principal: The principal in the keytab. If empty, the keytab's first principal is used.
+        tls: The TLS properties with librdkafka's names, or None to connect without TLS.
+    """
+
+    servers: list[str]
+    service: str
+    keytab: str
+    principal: str
+    tls: dict[str, str] | None

@@ -1,0 +1,60 @@
+"""The `KafkaClient` login context, which gives the cluster's keytab to the Kafka connector.
+
+Flink installs its login contexts for the whole JVM. flowyarn uses environment variables, which
+slots and coordinators inherit. They do not affect how a process authenticates to Hadoop.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from typing import Final
+
+from flowyarn.errors import ConfigurationError
+
+logger = logging.getLogger(__name__)
+
+KEYTAB_VARIABLE: Final = "FLOW_KAFKA_KEYTAB"
+PRINCIPAL_VARIABLE: Final = "FLOW_KAFKA_PRINCIPAL"
+
+_KAFKA: Final = "KafkaClient"
+
+
+def includes_kafka(contexts: str | None) -> bool:
+    """Return whether a value of `security.kerberos.login.contexts` lists `KafkaClient`."""
+    names = set((contexts or "").replace(",", " ").replace(";", " ").split())
+    for name in sorted(names - {_KAFKA}):
+        logger.warning("The login context %s has no effect; flowyarn has only %s", name, _KAFKA)
+    return _KAFKA in names
+
+
+def require_readable(*paths: str | None) -> None:
+    """Check the files that `security.kerberos.*` options name.
+
+    Raises:
+        ConfigurationError: If a file is missing or unreadable.
+    """
+    for path in filter(None, paths):
+        if not os.access(path, os.R_OK):
+            raise ConfigurationError(
+                f"{path} cannot be read", detail="the path is set by a security.kerberos.* option"
+            )
+
+
+def provide_to_kafka(keytab: str | None, principal: str | None, conf: str | None) -> None:
+    """Make the Kafka clients of this process and its future children log in with a keytab.
+
+    Args:
+        keytab: The path of the keytab, or None to use the keytab that YARN shipped, if any.
+        principal: The principal in the keytab, or None for the first principal.
+        conf: The path of krb5.conf, or None to use KRB5_CONFIG or the system's file.
+
+    Raises:
+        ConfigurationError: If a file is missing or unreadable.
+    """
+    require_readable(keytab, conf)
+    if conf:
+        os.environ["KRB5_CONFIG"] = os.path.abspath(conf)
+    if keytab:
+        os.environ[KEYTAB_VARIABLE] = os.path.abspath(keytab)
+    os.environ[PRINCIPAL_VARIABLE] = principal or ""

@@ -11,6 +11,9 @@
 # KAFKA_KERBEROS is the data directory of the running `kerberos` service. If it is set, the TLS
 # listener also supports GSSAPI.
 #
+# KAFKA_VERSION=2.x.y starts a single broker with its own ZooKeeper (port + 1) and no ACLs. Its second
+# listener has no TLS and supports only GSSAPI.
+#
 # KAFKA_HOST is the address of the plaintext listener (default: 127.0.0.1). Set it only inside a
 # network namespace, because that listener does not authenticate its clients.
 has_login=1
@@ -53,6 +56,12 @@ POM
     mv "$lib.part" "$lib"
 }
 
+kerberos_properties() {
+    echo "sasl.kerberos.service.name=kafka
+listener.name.secure.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
+storeKey=true keyTab=\"$KAFKA_KERBEROS/kafka.keytab\" principal=\"kafka/127.0.0.1@FLOW.TEST\";"
+}
+
 prepare() {
     local data="$home/data" id node voters="" index replicas in_sync
     for index in "${!brokers[@]}"; do
@@ -62,9 +71,7 @@ prepare() {
     local mechanisms=PLAIN,SCRAM-SHA-512 kerberos=""
     if [ -n "${KAFKA_KERBEROS:-}" ]; then
         mechanisms+=,GSSAPI
-        kerberos="sasl.kerberos.service.name=kafka
-listener.name.secure.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
-storeKey=true keyTab=\"$KAFKA_KERBEROS/kafka.keytab\" principal=\"kafka/127.0.0.1@FLOW.TEST\";"
+        kerberos="$(kerberos_properties)"
     fi
     : "${node:?KAFKA_CLUSTER does not contain the port $port}"
     replicas=$((${#brokers[@]} < 3 ? ${#brokers[@]} : 3))
@@ -122,3 +129,8 @@ PROPERTIES
 run() { exec "${java[@]}" kafka.Kafka "$home/data/server.properties"; }
 
 is_ready() { grep -q "Kafka Server started" "$home/log"; }
+
+if [[ "$KAFKA_VERSION" = 2.* ]]; then
+    # shellcheck source=/dev/null
+    source "$scripts/services.d/kafka-2.bash"
+fi

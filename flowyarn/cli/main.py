@@ -53,6 +53,7 @@ SECTIONS = {
     "Clusters": {
         "cluster": "cluster:cluster",
         "history-server": "history_server:history_server",
+        "publish-env": "publish_environment:publish_environment",
     },
 }
 COMMANDS = {name: location for section in SECTIONS.values() for name, location in section.items()}

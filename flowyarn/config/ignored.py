@@ -18,7 +18,7 @@ IGNORED_PREFIXES: Final = {
             pipeline.force-kryo-avro pipeline.serialization-config table.exec.async-scalar.
             table.resources.download-dir taskmanager.debug.memory. taskmanager.jvm-exit-on-oom
             yarn.classpath.include-user-jar yarn.flink-dist-jar
-            yarn.per-job-cluster.include-user-jar yarn.provided.""",
+            yarn.per-job-cluster.include-user-jar yarn.provided.usrlib.dir""",
         "flowyarn has no JVM memory pools; set `taskmanager.memory.process.size` or "
         "`jobmanager.memory.process.size` when the cluster is started": """jobmanager.memory.
             taskmanager.memory.""",

@@ -1390,6 +1390,13 @@ YARN_SHIP_ARCHIVES: ConfigOption[list[str] | None] = _option(
     description="Archives to extract in every container, each into a directory named after the "
     "archive.",
 )
+YARN_PROVIDED_DIRECTORIES: ConfigOption[list[str] | None] = _option(
+    "yarn.provided.lib.dirs", _LIST, None,
+    description="Directories on HDFS to which `flow publish-env` has published a Python "
+    "environment. A new cluster uses the first environment that has the client's versions of "
+    "flowyarn, Python and cloudpickle, and the client does not upload its own. Other files in the "
+    "directories, such as Flink's JARs, are ignored.",
+)
 YARN_STAGING: ConfigOption[str | None] = _option(
     "yarn.staging-directory", _STRING, None,
     description="Directory on the cluster's file system (usually HDFS) to which application files "

@@ -56,6 +56,8 @@ class ArchiveStore:
         report: The callback that receives upload progress messages.
     """
 
+    _FILE_MODE = 0o600
+
     def __init__(self, filesystem: AbstractFileSystem, base_url: str, report: Report) -> None:
         self._filesystem = filesystem
         self._base = base_url.rstrip("/")
@@ -109,16 +111,20 @@ class ArchiveStore:
         for directory in (self._base, self._directory):
             set_permission(self._filesystem, directory, 0o700)
 
-    def _upload(self, path: Path, url: str, description: str) -> None:
+    def _upload(self, path: Path, url: str, description: str) -> bool:
+        """Create a file atomically. Return False if another client created it first."""
         fs = self._filesystem
         self.make_directory()
         name = url.rpartition("/")[2]
         partial = f"{self._directory}/.{name}.{random_id()[:8]}.partial"
         try:
             self._copy(path, partial, description)
-            set_permission(fs, partial, 0o600)
-            if not fs.exists(url):  # another client may have uploaded the same file first
-                fs.mv(partial, url)
+            set_permission(fs, partial, self._FILE_MODE)
+            if not fs.exists(url):
+                with contextlib.suppress(FileExistsError):  # a rename on HDFS does not overwrite
+                    fs.mv(partial, url)
+                    return True
+            return False
         except (OSError, RuntimeError) as error:
             raise translated(error, partial) from error
         finally:

@@ -46,6 +46,11 @@ class StatusLine:
             self._write("\r\x1b[K")
         self._last = ""
 
+    def warn(self, text: str) -> None:
+        """Print a warning, which stays on the terminal."""
+        self.clear()
+        self._write(f"warning: {text}\n")
+
     def _write(self, text: str) -> None:
         with suppress(OSError):  # cleanup must continue even if the terminal is closed
             self._stream.write(text)

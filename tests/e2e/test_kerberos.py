@@ -46,3 +46,15 @@ def test_per_job_cluster_keeps_writing_to_hdfs_after_job_manager_crash(company: 
     listing = succeeded(alice.run("hdfs", "dfs", "-stat", "%u", f"{output}/*/*"))
     assert set(listing.split()) == {"alice"}
     assert "job is FINISHED" in succeeded(alice.flow("logs", "-yid", application_id))
+
+
+@pytest.mark.extended
+def test_second_user_runs_a_job_from_a_published_environment(company: Company) -> None:
+    """A NodeManager fetches public files with its own credentials instead of the user's token."""
+    directory, bob = company.new_directory(), company.user("bob")
+    succeeded(company.alice.flow("publish-env", directory))
+    program, output = company.alice.work / "counting.py", directory.replace("alice", "bob")
+    option = f"-Dyarn.provided.lib.dirs={directory}"
+    result = bob.flow("run", "-m", "yarn-cluster", *JOB_SIZES, option, program, output, 3)
+    assert result.returncode == 0 and "uploading" not in result.stderr, result.stderr
+    assert list(company.home.glob("data/node*/local/filecache/*/flowyarn-*.tar.gz/bin"))

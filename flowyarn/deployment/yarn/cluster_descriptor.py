@@ -257,13 +257,16 @@ class YarnClusterDescriptor:
         conf = find_config_dir(None)
         if conf is not None and (conf / LOGGING_FILE).is_file():
             common_files[LOGGING_FILE] = str(conf / LOGGING_FILE)
+        published = self._prepared.published.result()
+        archives = [*environment.files.values(), self._prepared.skein_classes.result()]
         application = {
             "mode": payload.mode,
             "name": name,
             "attached": payload.attached,
             "base-url": self._prepared.base,
             "staging-url": skein_directory(hadoop),
-            "archives": [*environment.files.values(), self._prepared.skein_classes.result()],
+            # The JobManager renews the leases of these archives. Published files do not expire.
+            "archives": [url for url in archives if not (published and url in published.urls)],
             "minimum-task-managers": self.specification.minimum_task_managers,
             "job-manager": self._job_manager_sizes(),
             "task-manager": {
@@ -314,6 +317,7 @@ class YarnClusterDescriptor:
             archives=frozenset({*environment.files, HADOOP_DIRECTORY})
             | shipped.archives
             | payload.archives,
+            public_urls=published.urls if published and published.is_public else frozenset(),
             master_script=self._master_script(python),
             task_manager_script=f"exec {python} -m {_TASK_MANAGER} --configDir .",
             master_environ=self._options.master_variables,

@@ -24,6 +24,7 @@ from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.application_options import ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import application_tokens
 from flowyarn.deployment.yarn.environment import ShippedEnvironment, ship_environment
+from flowyarn.deployment.yarn.environment.published import PublishedEnvironment, find_published
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration, check_tools
 from flowyarn.deployment.yarn.resource_manager import Queue, ResourceManager
 from flowyarn.deployment.yarn.rest_submission import RestSubmitter
@@ -53,8 +54,8 @@ _early: Preparation | None = None
 class Preparation:
     """The background work that prepares a YARN deployment.
 
-    It starts the helper JVM for submission if one is needed, uploads the Python environment, and
-    deletes obsolete files on HDFS.
+    It starts the helper JVM for submission if one is needed, finds a published Python environment
+    or uploads the client's, and deletes obsolete files on HDFS.
 
     Args:
         configuration: The client's effective configuration.
@@ -77,6 +78,7 @@ class Preparation:
         self._aborted = False
         self._threads: list[threading.Thread] = []
         self.driver = self._start_driver()
+        self.published = self._begin(self._find_published, "flowyarn-published-environment")
         self.environment = self._begin(self._ship_environment, "flowyarn-environment")
         self.skein_classes = self._begin(self._ship_skein, "flowyarn-skein-classes")
         self.virtual_memory_check = self._begin(
@@ -95,6 +97,11 @@ class Preparation:
         self.driver.close()
         for thread in self._threads:
             thread.join(CLOSE_TIMEOUT_S)
+
+    def has_environment_of(self, configuration: Mapping[str, str]) -> bool:
+        """Return whether `configuration` selects the Python environment that is being prepared."""
+        option = options.YARN_PROVIDED_DIRECTORIES
+        return Configuration(configuration).get(option) == self._configuration.get(option)
 
     def largest_container_mib(self) -> int:
         """Return the most memory, in MiB, that a container in the queue can get on a live node."""
@@ -140,11 +147,21 @@ class Preparation:
             raise ClusterError(f"queue {name} does not accept applications: it is {queue.state}")
         return queue
 
+    def _find_published(self) -> PublishedEnvironment | None:
+        uses_jvm = not isinstance(self.driver, RestSubmitter)
+        return find_published(self._configuration, self.hadoop, self.line.warn, uses_jvm=uses_jvm)
+
     def _ship_environment(self) -> ShippedEnvironment:
+        if published := self.published.result():
+            # The user's directory must be private even without archives, as it holds checkpoints.
+            ArchiveStore(self._files, self.base, self._report_progress).make_directory()
+            return published.environment
         return ship_environment(self._files, self.base, self._configuration, self._report_progress)
 
     def _ship_skein(self) -> str:
         """Upload the jar with skein's ApplicationMaster if necessary, and return its URL."""
+        if (published := self.published.result()) and published.skein_url:
+            return published.skein_url
         path = classes()
         with path.open("rb") as file:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
@@ -218,6 +235,8 @@ def prepared(configuration: Mapping[str, str]) -> Preparation:
         FlowyarnError: If a new `Preparation` cannot be created.
     """
     global _early
+    if _early is not None and not _early.has_environment_of(configuration):
+        abandon()  # the program has set the option
     preparation, _early = _early, None
     return preparation or Preparation(configuration)
 

@@ -54,15 +54,11 @@ class Resource:
     """A YARN local resource: a file that NodeManagers download for a container.
 
     A NodeManager rejects the file if it was modified after `modified_ms`.
-
-    Attributes:
-        shared: Whether other applications may also use the file.
     """
 
     url: str
     size: int
     modified_ms: int
-    shared: bool = False
 
 
 class RestSubmitter:
@@ -123,7 +119,7 @@ class RestSubmitter:
 
         def file(name: str, source: str) -> Any:
             resource_type = "ARCHIVE" if name in request.archives else "FILE"
-            return _file(resources[source], resource_type)
+            return _file(resources[source], resource_type, request.visibility(source))
 
         security = self._security.result()
         secrets = {
@@ -222,7 +218,7 @@ class Uploads:
     def _upload_source(self, numbered: tuple[int, str]) -> Resource:
         number, source = numbered
         if "://" in source and not source.startswith("file:"):
-            return _stat_resource(filesystem(source), source, shared=True)
+            return _stat_resource(filesystem(source), source)
         path = Path(source.removeprefix("file://"))
         archive_suffix = next(
             (suffix for suffix in ARCHIVES if path.name.lower().endswith(suffix)), ""
@@ -241,22 +237,22 @@ class Uploads:
         self._files.rm(self.directory, recursive=True)
 
 
-def _stat_resource(files: AbstractFileSystem, url: str, *, shared: bool = False) -> Resource:
+def _stat_resource(files: AbstractFileSystem, url: str) -> Resource:
     info = files.info(url)
     modified_ms = info.get("modification_time")
     if modified_ms is None:  # only HDFS includes "modification_time" in `info`
         modified_ms = int(files.modified(url).timestamp() * 1000)
-    return Resource(url, info["size"], modified_ms, shared)
+    return Resource(url, info["size"], modified_ms)
 
 
-def _file(resource: Resource, kind: str = "FILE") -> Any:
+def _file(resource: Resource, kind: str = "FILE", visibility: str = "APPLICATION") -> Any:
     """Convert a resource to a `skein.File`."""
     import skein
 
     return skein.File(
         resource.url,
         type=kind,
-        visibility="PRIVATE" if resource.shared else "APPLICATION",
+        visibility=visibility,
         size=resource.size,
         timestamp=resource.modified_ms,
     )

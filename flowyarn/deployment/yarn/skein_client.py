@@ -74,6 +74,7 @@ class ApplicationRequest:
             REST API.
         archives: The names of the files that YARN unpacks, even if their path or URL has no archive
             suffix.
+        public_urls: The URLs of world-readable files that a node caches once for all users.
     """
 
     name: str
@@ -86,6 +87,7 @@ class ApplicationRequest:
     task_manager_script: str
     environ: Mapping[str, str]
     archives: frozenset[str] = frozenset()
+    public_urls: frozenset[str] = frozenset()
     tags: frozenset[str] = frozenset()
     node_label: str = ""
     task_manager_node_label: str = ""
@@ -98,6 +100,13 @@ class ApplicationRequest:
     modify_acl: Acl | None = None
     file_systems: tuple[str, ...] = ()
     special: Mapping[str, Any] = field(default_factory=dict)
+
+    def visibility(self, source: str) -> str:
+        """Return YARN's visibility for a path or URL, which determines who shares a cached copy."""
+        if source in self.public_urls:
+            return "PUBLIC"
+        # A node shares a file that is already on HDFS among all applications of this user.
+        return "PRIVATE" if "://" in source and not source.startswith("file:") else "APPLICATION"
 
 
 class SkeinDriver:
@@ -336,12 +345,7 @@ def _file(request: ApplicationRequest) -> Callable[[str, str], Any]:
 
     def file(name: str, source: str) -> Any:
         resource_type = "ARCHIVE" if name in request.archives else "FILE"
-        # Files that are already on HDFS get YARN's PRIVATE visibility. A node then shares its
-        # cached copy among all applications of this user.
-        shared = "://" in source and not source.startswith("file:")
-        return skein.File(
-            source, type=resource_type, visibility="PRIVATE" if shared else "APPLICATION"
-        )
+        return skein.File(source, type=resource_type, visibility=request.visibility(source))
 
     return file
 

@@ -10,8 +10,11 @@ import sys
 import sysconfig
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from importlib import metadata
 from pathlib import Path
 from typing import Final
+
+from packaging.utils import canonicalize_name
 
 from flowyarn.deployment.yarn.environment.distributions import (
     editable_sources,
@@ -95,6 +98,17 @@ def find_installation(cache: Path) -> Installation:
                 _add_entry(installation, entry, excluded_paths)
     _add_flowyarn_packages(installation)
     return installation
+
+
+def installed_packages(cache: Path) -> dict[str, str]:
+    """Return the versions of the shipped distributions except flowyarn, by normalized name."""
+    directories = _site_directories()
+    omitted = {"flowyarn", *scan_distributions_cached(directories, cache).left_out}
+    versions: dict[str, str] = {}
+    for distribution in metadata.distributions(path=[str(path) for path in directories]):
+        fields = distribution.metadata
+        versions.setdefault(canonicalize_name(fields["Name"]), fields["Version"] or "")
+    return {name: versions[name] for name in sorted(versions) if name not in omitted}
 
 
 def fingerprint(files: dict[str, str], *more: str) -> str:

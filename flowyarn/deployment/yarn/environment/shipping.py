@@ -52,8 +52,7 @@ class ShippedEnvironment:
     """The files and settings that containers need to run flowyarn.
 
     Attributes:
-        files: Archive URLs, keyed by the name under which YARN unpacks them in the container. They
-            have PRIVATE visibility, so that YARN caches them for the user's next container.
+        files: Archive URLs, keyed by the name under which YARN unpacks them in the container.
         command: The shell command that starts the interpreter, relative to the container's
             directory.
         environ: Environment variables for the container.
@@ -84,18 +83,24 @@ def ship_environment(
         ProgramError: If this Python environment cannot be packed.
         ClusterError: If the file system is unreachable or rejects a request.
     """
+    return upload_environment(ArchiveStore(filesystem, base_url, report), report)
+
+
+def upload_environment(store: ArchiveStore, report: Report) -> ShippedEnvironment:
+    """Pack this process's Python environment, and upload the archives that `store` lacks."""
     if not sys.platform.startswith("linux"):
         raise ProgramError(
             f"this machine's Python cannot run on the cluster: it is built for {sys.platform}",
-            hint="submit from a Linux machine that matches the cluster's nodes",
+            hint="submit from a Linux machine that matches the cluster's nodes, or use an "
+            "environment that was published there (`flow publish-env`)",
         )
     if platform.machine() != "x86_64":
         raise ProgramError(
             f"YARN deployment is not supported on {platform.machine()}",
             detail="skein's ApplicationMaster runs on x86-64 only",
-            hint="submit from an x86-64 machine",
+            hint="submit from an x86-64 machine, or use an environment that was published there "
+            "(`flow publish-env`)",
         )
-    store = ArchiveStore(filesystem, base_url, report)
     store.make_directory()  # fail early, before the slow packing
     cache = _ArchiveCache(cache_directory("envs"))
     installation = find_installation(cache.directory)
@@ -116,8 +121,13 @@ def ship_environment(
         report,
         _SOURCES_LEVEL,
     )
+    return environment_from({ENVIRONMENT: store.url(environment), SOURCES: store.url(sources)})
+
+
+def environment_from(files: Mapping[str, str]) -> ShippedEnvironment:
+    """Return the container settings for the archives of a packed or published environment."""
     return ShippedEnvironment(
-        files={ENVIRONMENT: store.url(environment), SOURCES: store.url(sources)},
+        files=files,
         # With -P Python does not import from the container's directory.
         command=f"{ENVIRONMENT}/{LAUNCHER} -P",
         environ={"PYTHONNOUSERSITE": "1"},

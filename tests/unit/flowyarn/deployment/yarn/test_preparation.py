@@ -64,6 +64,15 @@ def test_failure_before_submission_stops_the_background_upload_of_the_environmen
     assert ended == ["upload"]
 
 
+def test_early_preparation_is_replaced_if_the_program_selects_another_environment() -> None:
+    for changes, is_reused in (({"a": "b"}, True), ({"yarn.provided.lib.dirs": "/env"}, False)):
+        preparation.begin(VALUES)
+        early = preparation._early
+        prepared = preparation.prepared(VALUES | changes)
+        prepared.close()
+        assert early is not None and (prepared is early) is is_reused
+
+
 def test_cleanup_removes_job_result_files_older_than_a_week(tmp_path: Path) -> None:
     results = tmp_path / "user/me/.flowyarn/results"
     results.mkdir(parents=True)

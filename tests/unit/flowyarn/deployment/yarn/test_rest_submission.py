@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import json
 from concurrent.futures import Future
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -100,6 +101,21 @@ def test_submission_posts_the_application_request_to_the_yarn_rest_api(
     assert set(service.files) == {"env", ".skein.sh", ".skein.crt", ".skein.pem"}
     script = Path(service.files[".skein.sh"].source.removeprefix("local://"))
     assert script.read_text() == "export MALLOC_ARENA_MAX=1\nexec b"
+
+
+def test_public_files_have_public_visibility_in_all_containers(
+    yarn: Any, submitter: RestSubmitter, request_: ApplicationRequest, tmp_path: Path
+) -> None:
+    import skein
+
+    submitter.submit(replace(request_, public_urls=frozenset({request_.files["env"]})))
+    entries = json.loads(yarn.requests[-1][2])["am-container-spec"]["local-resources"]["entry"]
+    assert [entry["key"] for entry in entries if entry["value"]["visibility"] == "PUBLIC"] == [
+        "env"
+    ]
+    content = (tmp_path / "user/me/.skein" / ID / "skein.proto").read_bytes()
+    spec = skein.ApplicationSpec.from_protobuf(skein.proto.ApplicationSpec.FromString(content))
+    assert spec.services["taskmanager"].files["env"].visibility == "PUBLIC"
 
 
 def test_rejected_submission_removes_uploaded_files(

@@ -10,6 +10,7 @@ output.
 
 from __future__ import annotations
 
+import re
 import sys
 import threading
 from collections.abc import Callable, Iterable
@@ -31,6 +32,7 @@ _FAILED_POLLS_MAX = 6
 _LAST_POLL_TIMEOUT_S = 1.0
 
 _WIPE = "\r\033[K"
+_BEFORE_START_FAILURE = re.compile(r"^.*the last start failed: \S+")
 
 
 class ProgressLine:
@@ -138,8 +140,10 @@ class ProgressLine:
         if failure := failure_line(progress, self._reported_failures):
             self._reported_failures = progress.restarts
             self._stream.write(f"{wipe}{printable(failure)}\n")
-        if progress.waiting and progress.waiting != self._reported_waiting:
-            self._reported_waiting = progress.waiting
+        # The counts and the TaskManager's name change with each failed start. Print its cause once.
+        waiting = _BEFORE_START_FAILURE.sub("", progress.waiting)
+        if waiting and waiting != self._reported_waiting:
+            self._reported_waiting = waiting
             self._stream.write(f"{wipe}waiting: {printable(progress.waiting)}\n")
         for line in restart_lines(progress, self._reported_restarts):
             self._stream.write(f"{wipe}{printable(line)}\n")

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop import hdfs
+from flowyarn.hadoop.container_failures import FAILED_START_SUFFIX
 from flowyarn.hadoop.hdfs import set_permission, translated, write_atomically
 
 if TYPE_CHECKING:
@@ -298,6 +299,15 @@ class ApplicationDirectory:
         url = f"{self._base}/results/{job_id}.json"
         text = self._read(self._plain(url))
         return None if text is None else _checked(JobResult, text, url)
+
+    def take_failed_start(self, worker_id: str) -> str:
+        """Return and delete the output of a TaskManager that failed to start, or return ""."""
+        name = f"{worker_id}{FAILED_START_SUFFIX}"
+        output = self.read(name)
+        if output is None:
+            return ""
+        self._filesystem.rm(self._path(name))
+        return output.decode(errors="replace")
 
     def write(self, data: bytes, *names: str) -> None:
         """Write a file in the application's directory atomically.

@@ -14,6 +14,10 @@ Json = dict[str, Any]
 
 def overview(cluster: ClusterView, version: str) -> Json:
     """Build the response for GET /overview."""
+    failures = {
+        "failed-starts": cluster.failed_starts,
+        "last-start-failure": cluster.last_start_failure,
+    }
     return {
         "taskmanagers": cluster.task_managers,
         "slots-total": cluster.slots_total,
@@ -24,6 +28,7 @@ def overview(cluster: ClusterView, version: str) -> Json:
         "jobs-failed": cluster.jobs_failed,
         "flink-version": version,
         "flink-commit": "flowyarn",
+        **(failures if cluster.last_start_failure else {}),
     }
 
 

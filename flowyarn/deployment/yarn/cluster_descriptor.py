@@ -22,6 +22,13 @@ from flowyarn.deployment.program.interrupts import postponed_interrupts
 from flowyarn.deployment.yarn.application_options import Acl, ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
+from flowyarn.deployment.yarn.container_scripts import (
+    CLASS_PATH_VARIABLE,
+    PROFILE_FILE,
+    master_profile,
+    master_script,
+    task_manager_script,
+)
 from flowyarn.deployment.yarn.kerberos_files import shared_kerberos_files
 from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
@@ -290,6 +297,8 @@ class YarnClusterDescriptor:
         # Ship yarn-site.xml in a jar so that it overrides the node's yarn-site.xml. Jars in the
         # container's directory come before the node's configuration on the class path.
         master["yarn-site.jar"] = str(directory / "yarn-site.jar")
+        profile = master_profile(self._options.master_variables.get("BASH_ENV"))
+        master[PROFILE_FILE] = _write_file(directory / "master.sh", profile)
         retry_timeout = get(options.YARN_HDFS_RETRY_TIMEOUT)
         environ = {
             **environment.environ,
@@ -319,9 +328,14 @@ class YarnClusterDescriptor:
             | payload.archives,
             public_urls=published.urls if published and published.is_public else frozenset(),
             master_script=self._master_script(python),
-            task_manager_script=f"exec {python} -m {_TASK_MANAGER} --configDir .",
-            master_environ=self._options.master_variables,
-            task_manager_environ=self._options.task_manager_variables,
+            task_manager_script=task_manager_script(
+                f"{python} -m {_TASK_MANAGER} --configDir .", self._prepared.base
+            ),
+            master_environ={**self._options.master_variables, "BASH_ENV": f"./{PROFILE_FILE}"},
+            task_manager_environ={
+                **self._options.task_manager_variables,
+                CLASS_PATH_VARIABLE: hadoop.container_class_path,
+            },
             environ=environ,
             tags=frozenset(
                 {APPLICATION_TAG, *(part.strip() for part in tags.split(",") if part.strip())}
@@ -341,14 +355,10 @@ class YarnClusterDescriptor:
     def _master_script(self, python: str) -> str:
         flag = f"{supervisor.NO_RESTART_FLAG} " if self._options.attempts == 1 else ""
         timeout_s = self._configuration.get(options.HEARTBEAT_TIMEOUT).to_seconds()
-        # The script's parent ($PPID) is the ApplicationMaster's JVM, which ends the whole
-        # application when the script exits. If a signal kills the JobManager's supervisor process,
-        # kill the JVM too, so that only this YARN attempt ends.
-        return (
+        return master_script(
             f"{supervisor.TIMEOUT_VARIABLE}={timeout_s} "
             f"{supervisor.JVM_VARIABLE}=$PPID {python} -m {_SUPERVISOR} "
-            f"{flag}-m {_JOB_MANAGER} --configDir .\n"
-            'code=$?\nif [ "$code" -ge 128 ]; then kill -9 "$PPID"; fi\nexit "$code"'
+            f"{flag}-m {_JOB_MANAGER} --configDir ."
         )
 
     def _special(self) -> dict[str, Any]:

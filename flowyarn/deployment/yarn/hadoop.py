@@ -31,6 +31,18 @@ _SUBSTITUTIONS_MAX = 20
 
 _RM_PORT, _RM_WEB_PORT, _RM_WEB_PORT_TLS = 8032, 8088, 8090
 
+#: The placeholder that a NodeManager replaces with its class path separator.
+CLASS_PATH_SEPARATOR = "<CPS>"
+#: The default of `yarn.application.classpath`.
+_CLASS_PATH = ",".join(
+    ["{{HADOOP_CONF_DIR}}"]
+    + [
+        f"{{{{HADOOP_{part.upper()}_HOME}}}}/share/hadoop/{part}/{jars}"
+        for part in ("common", "hdfs", "yarn")
+        for jars in ("*", "lib/*")
+    ]
+)
+
 
 @dataclass(frozen=True)
 class HadoopConfiguration:
@@ -157,6 +169,12 @@ class HadoopConfiguration:
     def kerberos(self) -> bool:
         """Whether the cluster uses Kerberos authentication."""
         return self.get("hadoop.security.authentication").lower() == "kerberos"
+
+    @property
+    def container_class_path(self) -> str:
+        """Hadoop's class path on the nodes, with placeholders that a NodeManager expands."""
+        entries = (self.get("yarn.application.classpath") or _CLASS_PATH).split(",")
+        return CLASS_PATH_SEPARATOR.join(entry.strip() for entry in entries)
 
     def write_site_of_master(self, path: Path) -> None:
         """Write a jar containing an adjusted yarn-site.xml for the ApplicationMaster.

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from flowyarn.deployment.yarn.application_options import Acl
-from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
+from flowyarn.deployment.yarn.hadoop import CLASS_PATH_SEPARATOR, HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ResourceManager
 from flowyarn.deployment.yarn.shipped_files import ARCHIVES
 from flowyarn.deployment.yarn.skein_client import (
@@ -35,18 +35,8 @@ if TYPE_CHECKING:
 
 #: The number of concurrent file uploads.
 _UPLOAD_THREADS: Final = 8
-#: Placeholders that the NodeManager expands: `_LOGS` becomes the container's log directory, and
-#: `_AND` becomes the class path separator.
-_LOGS, _AND = "<LOG_DIR>", "<CPS>"
-#: The default of `yarn.application.classpath`.
-_CLASS_PATH: Final = ",".join(
-    ["{{HADOOP_CONF_DIR}}"]
-    + [
-        f"{{{{HADOOP_{part.upper()}_HOME}}}}/share/hadoop/{part}/{jars}"
-        for part in ("common", "hdfs", "yarn")
-        for jars in ("*", "lib/*")
-    ]
-)
+#: The placeholder that the NodeManager replaces with the container's log directory.
+_LOGS: Final = "<LOG_DIR>"
 
 
 @dataclass(frozen=True)
@@ -182,10 +172,8 @@ class RestSubmitter:
 
     def _class_path(self) -> str:
         """Return the ApplicationMaster's class path, with its own jars before Hadoop's."""
-        configured = self._hadoop.get("yarn.application.classpath") or _CLASS_PATH
-        return _AND.join(
-            ["{{CLASSPATH}}", "./*", *(entry.strip() for entry in configured.split(","))]
-        )
+        entries = ["{{CLASSPATH}}", "./*", self._hadoop.container_class_path]
+        return CLASS_PATH_SEPARATOR.join(entries)
 
 
 class Uploads:

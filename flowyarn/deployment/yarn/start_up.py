@@ -9,7 +9,6 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
-from flowyarn.deployment.yarn.failure_logs import failure_log_tail
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport
 from flowyarn.deployment.yarn.startup_diagnosis import (
     describe_requested_memory,
@@ -21,12 +20,20 @@ from flowyarn.deployment.yarn.startup_diagnosis import (
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError, NoResourceError
 from flowyarn.hadoop.application_directory import JobManagerAddress
+from flowyarn.hadoop.container_failures import (
+    LAST_START_FAILED,
+    REMEDY_SEPARATOR,
+    job_manager_failure,
+)
 from flowyarn.hadoop.queue_limits import queue_limits
 
 #: Interval for polling YARN during cluster startup, in seconds.
 POLL_S = 0.2
 #: Interval for checking whether a waiting JobManager can ever fit its queue, in seconds.
 LIMITS_EVERY_S = 2.0
+#: The number of failed TaskManager starts in a row after which a new session is abandoned. The
+#: JobManager avoids a node after three failures, so the last start is on another node if possible.
+FAILED_STARTS_MAX = 4
 
 
 class StartUp:
@@ -63,7 +70,7 @@ class StartUp:
         while True:
             report = self._cluster.report()
             if report is not None and report.ended:
-                raise _failed(report, self._cluster.hadoop.user)
+                raise _failed(report)
             if report is not None and report.state == "RUNNING":
                 address = self._cluster.directory.read_address()
                 if address is not None:
@@ -88,15 +95,20 @@ class StartUp:
             why TaskManagers are missing.
 
         Raises:
-            ClusterError: If the cluster has ended.
+            ClusterError: If the cluster has ended, or every TaskManager fails to start.
         """
         rest = self._cluster.rest()
         required = self._spec.minimum_task_managers
-        while (registered := int(rest.get("/overview")["taskmanagers"])) < required:
+        while (registered := int((overview := rest.get("/overview"))["taskmanagers"])) < required:
+            failure = overview.get("last-start-failure", "")
+            if not registered and overview.get("failed-starts", 0) >= FAILED_STARTS_MAX:
+                raise _task_managers_failed(self._cluster.application_id, failure)
             report = self._cluster.running()
             queue = self._cluster.resource_manager.queue(report.queue)
             status = task_managers_reason(registered, report, queue, self._spec)
-            self._show_status(status)
+            self._show_status("retrying after a TaskManager failed to start" if failure else status)
+            if failure:
+                status += f"; {LAST_START_FAILED}{failure}"
             if limit_reason := queue_limit_reason(registered, report, queue, self._spec):
                 return f"{status}; {limit_reason}"
             if time.monotonic() > self._deadline_s:
@@ -132,16 +144,25 @@ class StartUp:
         )
 
 
-def _failed(report: ApplicationReport, user: str) -> ClusterError:
+def _failed(report: ApplicationReport) -> ClusterError:
     """Return the error for an application that ended before its JobManager was up."""
     if report.state == "KILLED":
         return ClusterError(
             f"{report.application_id} was killed during startup",
             detail=first_line(report.diagnostics) or None,
         )
-    log_excerpt = failure_log_tail(user, report)
+    failure = job_manager_failure(report.diagnostics)
     return ClusterError(
         f"{report.application_id} ended before its JobManager was up",
-        detail="\n".join(filter(None, (report.diagnostics, log_excerpt))) or None,
-        hint=f"`flow logs -yid {report.application_id}` shows its logs",
+        detail="\n".join(failure.lines) or None,
+        hint=failure.remedy or f"`flow logs -yid {report.application_id}` shows its logs",
+    )
+
+
+def _task_managers_failed(application_id: str, failure: str) -> ClusterError:
+    cause, _, remedy = failure.partition(REMEDY_SEPARATOR)
+    return ClusterError(
+        f"no TaskManager of {application_id} can start",
+        detail=cause,
+        hint=remedy or f"`flow logs -yid {application_id}` shows their logs",
     )

@@ -32,6 +32,7 @@ from flowyarn.hadoop.application_directory import (
     base_url,
     read_failed_calls,
 )
+from flowyarn.hadoop.container_failures import job_manager_failure
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.job_records import JobRecords, lost_jobs
 from flowyarn_engine.rpc.certificates import pinned_context
@@ -128,8 +129,9 @@ class YarnCluster:
             hint = "`yarn application -list` shows the running applications"
         else:
             status = report.state if report.state != "FINISHED" else report.final_status
-            message, details = f"{self.application_id} has ended ({status})", [report.diagnostics]
-            hint = (
+            failure = job_manager_failure(report.diagnostics)
+            message, details = f"{self.application_id} has ended ({status})", [*failure.lines]
+            hint = failure.remedy or (
                 "start a new session with `yarn-session`, or a dedicated cluster with `flow run "
                 "-m yarn-cluster`"
             )

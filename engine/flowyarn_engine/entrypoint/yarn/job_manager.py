@@ -290,6 +290,7 @@ class _Attempt:
             application_id=container.application_id,
             resource_managers=yarn_rest.resource_managers(),
             job_manager_mib=job_manager_mib if checks_queue else None,
+            directory=await self._files,
         )
         driver.adopt(survivors)
         job_manager = JobManager(

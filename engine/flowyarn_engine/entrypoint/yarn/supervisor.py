@@ -68,6 +68,11 @@ _SHUTDOWN: Final = (
     "import skein, sys; skein.ApplicationClient.from_current().shutdown(*sys.argv[1:])"
 )
 _SHUTDOWN_TIMEOUT_S: Final = 30.0
+#: The logs with the JobManager's standard error, before and after its modules are imported.
+_ERROR_LOGS: Final = ("application.driver.log", "jobmanager.err")
+_OUTPUT_BYTES: Final = 3000
+#: Equals `flowyarn.hadoop.container_failures.OUTPUT_PREFIX`.
+_OUTPUT_PREFIX: Final = "log> "
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_CHILD_SUBREAPER: Final = 36
 
@@ -191,6 +196,7 @@ def main(arguments: Sequence[str]) -> int:
     restarts, hang = 0, ""
     while True:
         environ = {**os.environ, RESTARTS_VARIABLE: str(restarts), HANG_VARIABLE: hang}
+        log_sizes = _error_log_sizes()
         ended = _run(command, environ, timeout_s)
         if outcome.exists():
             if ended.code != 0:  # the JobManager may have died before reporting its outcome
@@ -216,10 +222,34 @@ def main(arguments: Sequence[str]) -> int:
         return 1
     times = f" {restarts + 1} times in a row" if restarts else ""
     diagnostics = f"the JobManager {'failed' if hang else 'crashed'}{times}; it {ended.describe()}"
+    if not hang:
+        diagnostics += "".join(f"\n{_OUTPUT_PREFIX}{line}" for line in _errors_since(log_sizes))
     with suppress(OSError):  # the JobManager may have crashed because the disk is full
         write_outcome(Path(), "FAILED", diagnostics)
-    _shut_down("FAILED", diagnostics)
-    return 1
+    # If skein's client cannot be imported either, the container's script reports the failure.
+    return 0 if _shut_down("FAILED", diagnostics) else 1
+
+
+def _error_log_sizes() -> dict[Path, int]:
+    sizes = {}
+    for directory in filter(None, os.environ.get("LOG_DIRS", "").split(",")):
+        for path in (Path(directory, name) for name in _ERROR_LOGS):
+            sizes[path] = 0
+            with suppress(OSError):
+                sizes[path] = path.stat().st_size
+    return sizes
+
+
+def _errors_since(log_sizes: dict[Path, int]) -> list[str]:
+    """Return the last lines that were added to the error logs since they had `log_sizes`."""
+    lines = []
+    for path, size in log_sizes.items():
+        with suppress(OSError), path.open("rb") as file:
+            start = max(size, path.stat().st_size - _OUTPUT_BYTES)
+            file.seek(start)
+            added = file.read().decode(errors="replace").replace("\0", "").splitlines()
+            lines += added[1:] if start > size else added
+    return [line for line in lines if " supervisor - " not in line]
 
 
 def _run(command: list[str], environ: dict[str, str], timeout_s: float) -> _Exit:
@@ -283,10 +313,14 @@ def _is_busy(pid: int) -> bool:
     return False
 
 
-def _shut_down(status: str, diagnostics: str) -> None:
+def _shut_down(status: str, diagnostics: str) -> bool:
+    """End the application through skein, and return whether that succeeded."""
     with suppress(OSError, ValueError, subprocess.TimeoutExpired):
         command = [sys.executable, "-P", "-W", "ignore", "-c", _SHUTDOWN, status, diagnostics]
-        subprocess.run(command, timeout=_SHUTDOWN_TIMEOUT_S, check=False)
+        # Discard the client's errors, which would hide the JobManager's at the end of the log.
+        result = subprocess.run(command, timeout=_SHUTDOWN_TIMEOUT_S, stderr=subprocess.DEVNULL)
+        return result.returncode == 0
+    return False
 
 
 def _kill(pid: int) -> None:

@@ -20,7 +20,9 @@ from typing import Any, Final, TypeVar
 
 import skein
 
-from flowyarn.errors import ClusterError
+from flowyarn.errors import ClusterError, FlowyarnError
+from flowyarn.hadoop.application_directory import ApplicationDirectory
+from flowyarn.hadoop.container_failures import localization_failure, task_manager_failure
 from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.jobmanager.drivers.driver import WorkerListener
 
@@ -45,10 +47,14 @@ RELEASE_GRACE_S: Final = 5.0
 #: TaskManager is still alive, it registers again during this wait.
 EXPLAIN_S: Final = 10.0
 EXPLAIN_PAUSE_S: Final = 0.1
+#: The timeout for reading a failed container's output from HDFS, in seconds.
+REPORT_TIMEOUT_S: Final = 5.0
 
 #: The prefix of the keys in skein's key-value store that map containers to worker IDs. The store
 #: lives as long as the containers do, so a restarted JobManager can use it to identify them.
 _WORKER_KEY: Final = "flow.worker/"
+#: The message with which skein replaces the diagnostics of a container that exits with an error.
+_NONZERO_EXIT: Final = "Container failed during execution"
 _LIVE: Final = ("WAITING", "REQUESTED", "RUNNING")
 _ENDED: Final = ("SUCCEEDED", "FAILED", "KILLED")
 
@@ -168,6 +174,7 @@ class YarnDriver:
         resource_managers: The REST addresses of YARN's ResourceManagers.
         job_manager_mib: The size of the JobManager's container, used to compute how many
             TaskManagers fit the queue. None disables that check.
+        directory: The application's directory, in which containers report failed starts.
     """
 
     def __init__(
@@ -179,7 +186,9 @@ class YarnDriver:
         application_id: str,
         resource_managers: list[str],
         job_manager_mib: int | None = None,
+        directory: ApplicationDirectory | None = None,
     ) -> None:
+        self._directory = directory
         self._job_manager_mib = job_manager_mib
         self._application = application
         self._environ = environ
@@ -332,6 +341,7 @@ class YarnDriver:
                 self._listener.ended(container.worker_id, reason)
             elif container.kill_at_s is None and not reason:
                 reason = await self._exit_reason(container)
+                reason = await self._start_failure(container, seen.exit_message) or reason
             self._ended(container, reason or yarn_rest.one_line(seen.exit_message) or state)
             return
         if state == "RUNNING" and is_new:
@@ -346,6 +356,19 @@ class YarnDriver:
         if container.kill_at_s and asyncio.get_running_loop().time() >= container.kill_at_s:
             kill = partial(self._application.kill_container, container.name)
             await self._application.call(kill)
+
+    async def _start_failure(self, container: _Container, exit_message: str) -> str:
+        """Return why a container ended before its TaskManager was ready, or "" if unknown."""
+        if not exit_message.startswith(_NONZERO_EXIT):
+            return localization_failure(exit_message)
+        if self._directory is None:
+            return ""
+        read = asyncio.to_thread(self._directory.take_failed_start, container.worker_id)
+        try:
+            return task_manager_failure(await asyncio.wait_for(read, REPORT_TIMEOUT_S))
+        except (FlowyarnError, OSError) as error:
+            logger.warning("Cannot read the output of %s: %r", container.worker_id, error)
+            return ""
 
     def _ended(self, container: _Container, reason: str) -> None:
         assert self._listener is not None, "the driver must be started first"

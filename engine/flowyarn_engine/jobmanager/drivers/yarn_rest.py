@@ -46,7 +46,9 @@ _MEMORY = re.compile(
     re.DOTALL,
 )
 #: Matches skein's version of a memory kill, which contains only the exceeded limit.
-_SKEIN_MEMORY = re.compile(r"exceeding memory limits\.\s*(?P<usage>.*? memory used)?")
+_SKEIN_MEMORY = re.compile(
+    r"(exceeding memory limits\.?\s*|^(?=[\d.]+ \w+ of .* memory used$))(?P<usage>.*? memory used)?"
+)
 
 _ACCEPT_JSON: Final = {"Accept": "application/json"}
 

@@ -274,6 +274,9 @@ class ClusterView(Struct, frozen=True):
     jobs_finished: int
     jobs_cancelled: int
     jobs_failed: int
+    #: See `Workers.failed_starts`.
+    failed_starts: int = 0
+    last_start_failure: str = ""
 
 
 # ----------------------------------------------------------------------------------- view builders
@@ -293,6 +296,7 @@ def cluster_view(plane: ControlPlane) -> ClusterView:
     )
     # Flink's overview has no count of suspended jobs, so they are counted as canceled.
     cancelled += suspended
+    failed_starts, last_failure = plane.workers.failed_starts() if plane.workers else (0, "")
     return ClusterView(
         task_managers=len(plane.resources.task_managers),
         slots_total=plane.resources.total_slots(),
@@ -301,6 +305,8 @@ def cluster_view(plane: ControlPlane) -> ClusterView:
         jobs_finished=finished,
         jobs_cancelled=cancelled,
         jobs_failed=failed,
+        failed_starts=failed_starts,
+        last_start_failure=last_failure,
     )
 
 

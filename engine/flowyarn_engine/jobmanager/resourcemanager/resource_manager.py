@@ -14,6 +14,7 @@ from itertools import repeat
 
 from msgspec import Struct, field
 
+from flowyarn.hadoop.container_failures import LAST_START_FAILED, REMEDY_SEPARATOR
 from flowyarn_engine.jobmanager.resourcemanager.workers import Relocation
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
@@ -488,14 +489,21 @@ class ResourceManager:
             return []
         waited = f"waited {timeout_ms / 1000:g} s (slot.request.timeout)"
         start_more = "start more TaskManagers (flow cluster taskmanager start), or "
+        shortage_reason, _, hint = shortage_reason.partition(REMEDY_SEPARATOR)
+        if LAST_START_FAILED in shortage_reason:
+            hint = hint or "check the log of the TaskManager that failed to start"
+        else:
+            hint = (
+                f"lower the parallelism, {'' if shortage_reason else start_more}"
+                "raise taskmanager.numberOfTaskSlots"
+                + (", or free resources" if shortage_reason else "")
+            )
         reason = failure(
             "NoResourceError",
             f"not enough slots: {self.waiting_reason(job_id)}"
             + (f"; {shortage_reason}" if shortage_reason else ""),
             detail=waited,
-            hint=f"lower the parallelism, {'' if shortage_reason else start_more}"
-            "raise taskmanager.numberOfTaskSlots"
-            + (", or free resources" if shortage_reason else ""),
+            hint=hint,
         )
         # Jobs that lose a TaskManager keep their other slots, so they can block each other.
         obtainable = self.free_slots() + self.slots_of(job_id)

@@ -24,6 +24,7 @@ from enum import Enum
 
 from msgspec import Struct, field
 
+from flowyarn.hadoop.container_failures import LAST_START_FAILED, with_memory_remedy
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
 #: `REGISTRATION_TIMER` is the timer key prefix for a worker's registration timeout, and
@@ -244,6 +245,8 @@ class Worker(Struct, eq=False):
     is_spare: bool = False
     #: Whether the worker is a spare that landed on an avoided host.
     is_misplaced: bool = False
+    #: The number of failed starts before this worker was requested.
+    earlier_failures: int = 0
 
     def enter(self, state: WorkerState) -> None:
         """Transition to `state`. All state changes must use this method."""
@@ -257,9 +260,11 @@ class _Failures(Struct, eq=False):
     times: deque[int] = field(default_factory=deque)
     by_host: dict[str, deque[int]] = field(default_factory=dict)
     last: str = ""
+    total: int = 0
 
     def add(self, host: str, reason: str, at_ms: int) -> None:
         self.last = reason
+        self.total += 1
         self.times.append(at_ms)
         if host:
             self.by_host.setdefault(host, deque(maxlen=NODE_FAILURES_MAX)).append(at_ms)
@@ -388,6 +393,15 @@ class Workers:
         has_room = bool(waiting) or self._remaining_capacity() > 0
         return self._may_search(avoided) and has_room and not is_stuck
 
+    def failed_starts(self) -> tuple[int, str]:
+        """Return the number of failed starts and the latest cause, which is "" after a success.
+
+        Only failures that precede all current workers count. A bad node can fail many times while
+        a good node is still fetching the files for its first container.
+        """
+        counts = (worker.earlier_failures for worker in self.workers.values())
+        return min(counts, default=self._failures.total), self._failures.last
+
     def waiting_reason(self) -> str:
         """Explain why no TaskManager has supplied the missing slots yet, or return "".
 
@@ -410,7 +424,7 @@ class Workers:
         ):
             parts.append(self._framework_reason)
         if self._failures.last:
-            parts.append(f"the last start failed: {self._failures.last}")
+            parts.append(f"{LAST_START_FAILED}{self._failures.last}")
         return "; ".join(parts)
 
     # ----------------------------------------------------------------------------------- decisions
@@ -474,6 +488,7 @@ class Workers:
             for _ in range(min(count, self._remaining_capacity())):
                 self._number += 1
                 worker = Worker(f"{self.settings.prefix}{self._number}", is_spare=is_spare)
+                worker.earlier_failures = self._failures.total
                 self.workers[worker.id] = worker
                 commands.append(RequestWorker(worker.id, self._relocation.hosts, is_spare))
         return commands
@@ -523,7 +538,7 @@ class Workers:
 
     def _start_failed(self, worker: Worker, reason: str, at_ms: int) -> list[WorkerCommand]:
         location = f"{worker.id} on {worker.host}" if worker.host else worker.id
-        self._failures.add(worker.host, f"{location}: {reason}", at_ms)
+        self._failures.add(worker.host, f"{location}: {with_memory_remedy(reason)}", at_ms)
         if self._failures.recent_count(at_ms) < self.settings.failures_per_minute:
             return []
         self._paused_until_ms = at_ms + self.settings.retry_interval_ms

@@ -32,7 +32,8 @@ from flowyarn.deployment.yarn.container_scripts import (
 from flowyarn.deployment.yarn.kerberos_files import shared_kerberos_files
 from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
-from flowyarn.deployment.yarn.skein_client import CLASSES_FILE, ApplicationRequest
+from flowyarn.deployment.yarn.skein_client import CLASSES_FILE, ApplicationRequest, classes
+from flowyarn.deployment.yarn.skein_patch import PATCH_FILE, write_patch
 from flowyarn.deployment.yarn.start_up import StartUp
 from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, skein_directory
 from flowyarn.errors import FlowyarnError
@@ -293,6 +294,8 @@ class YarnClusterDescriptor:
         )
         master = {**common_files, APPLICATION_FILE: application_path, **payload.files}
         master[CLASSES_FILE] = self._prepared.skein_classes.result()
+        write_patch(classes(), directory / PATCH_FILE)
+        master[PATCH_FILE] = str(directory / PATCH_FILE)
         self._prepared.hadoop.write_site_of_master(directory / "yarn-site.jar")
         # Ship yarn-site.xml in a jar so that it overrides the node's yarn-site.xml. Jars in the
         # container's directory come before the node's configuration on the class path.

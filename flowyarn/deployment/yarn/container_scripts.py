@@ -14,6 +14,7 @@ from __future__ import annotations
 import shlex
 from typing import Final
 
+from flowyarn.deployment.yarn.skein_patch import LOOPBACK, PATCH_FILE
 from flowyarn.hadoop.container_failures import FAILED_START_SUFFIX, OUTPUT_PREFIX
 
 #: The name of `master_profile` in the JobManager's container.
@@ -89,7 +90,7 @@ def master_profile(user_profile: str | None) -> str:
     start = "unset BASH_ENV\n"
     if user_profile:
         start = f'BASH_ENV={shlex.quote(user_profile)}\n. "$BASH_ENV"\n'
-    return start + _FUNCTIONS + _ON_EXIT
+    return f'{start}CLASSPATH="{PATCH_FILE}:$CLASSPATH"\n{_FUNCTIONS}{_ON_EXIT}'
 
 
 def master_script(command: str) -> str:
@@ -97,7 +98,8 @@ def master_script(command: str) -> str:
     # The script's parent is the ApplicationMaster's JVM. When the script exits, the JVM ends the
     # whole application and reports only the exit code. Kill the JVM instead, so that YARN reads the
     # report and can start another attempt on another node.
-    return f"""{command}
+    return f"""SKEIN_APPMASTER_ADDRESS="{LOOPBACK}:${{SKEIN_APPMASTER_ADDRESS##*:}}"
+{command}
 code=$?
 if [ "$code" -ne 0 ]; then
     echo "Python on $NM_HOST ended with exit code $code" >{_FAILED_FILE}

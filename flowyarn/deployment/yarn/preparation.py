@@ -29,6 +29,7 @@ from flowyarn.deployment.yarn.hadoop import HadoopConfiguration, check_tools
 from flowyarn.deployment.yarn.resource_manager import Queue, ResourceManager
 from flowyarn.deployment.yarn.rest_submission import RestSubmitter
 from flowyarn.deployment.yarn.skein_client import SkeinDriver, classes, new_security
+from flowyarn.deployment.yarn.skein_patch import check_skein_version
 from flowyarn.deployment.yarn.virtual_memory import find_check
 from flowyarn.deployment.yarn.yarn_cluster import flowyarn_directory, skein_directory
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
@@ -69,6 +70,7 @@ class Preparation:
     def __init__(self, configuration: Mapping[str, str], *, line: StatusLine | None = None) -> None:
         self._configuration = Configuration(configuration)
         ApplicationOptions.of(self._configuration)  # fail before anything is uploaded
+        check_skein_version()
         self.line = line or StatusLine()
         self.hadoop = HadoopConfiguration.load(configuration=configuration)
         self.base = flowyarn_directory(self._configuration, self.hadoop)

@@ -102,7 +102,7 @@ logger = logging.getLogger("flowyarn_engine.entrypoint.yarn.job_manager")
 #: Grace period for canceling jobs at shutdown, in seconds. It does not apply if the process is
 #: killed.
 END_GRACE_S = 2.0
-#: The key under which skein clients find the JobManager's address in skein's key-value store.
+#: The key of the JobManager's address in skein's key-value store, which skein's web UI shows.
 ADDRESS_KEY = "flow.jobmanager"
 #: The file that stores the RPC port for the next JobManager in the same container.
 _PORT_FILE = "rpc-port"

@@ -1,0 +1,142 @@
+"""Tests that the client shows why a container fails to start, and which ports skein opens."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+from deadline import DEADLINE_S
+from hadoop import User
+
+SESSION = ("-d", "-jm", 1024, "-tm", 1024)
+PER_JOB = ("run", "-m", "yarn-cluster", "-yjm", 1024, "-ytm", 1024)
+MASTER, TASK_MANAGER = "-Dcontainerized.master.env.", "-Dcontainerized.taskmanager.env."
+PROGRAM = """
+from flowyarn.datastream import StreamExecutionEnvironment
+
+env = StreamExecutionEnvironment.get_execution_environment()
+env.from_collection([1]).print()
+env.execute()
+"""
+
+
+@pytest.fixture
+def program(user: User) -> str:
+    (user.work / "one.py").write_text(PROGRAM)
+    return "one.py"
+
+
+def error_of(user: User, ran: subprocess.CompletedProcess[str]) -> str:
+    """Return the error of a failed command, after checking that it is short."""
+    print(ran.stderr)
+    assert ran.returncode == 1
+    error = ran.stderr[ran.stderr.index("error: ") :]
+    assert len(error.splitlines()) <= 10
+    assert not re.search(r"\bat org\.|Traceback|Picked up|Last 4096|log> ", ran.stderr)
+    application_id = re.findall(r"application_\d+_\d+", ran.stderr)[0]
+    user.hadoop.wait_for_state(application_id)
+    return error
+
+
+def test_missing_java_on_the_node_is_reported(user: User) -> None:
+    error = error_of(user, user.yarn_session(*SESSION, f"{MASTER}JAVA_HOME=/no/java"))
+    assert "/no/java/bin/java: No such file or directory" in error
+    assert "Hint: set containerized.master.env.JAVA_HOME" in error
+
+
+@pytest.mark.extended
+def test_unusable_libcrypt_is_reported_in_application_mode(
+    user: User, program: str, tmp_path: Path
+) -> None:
+    (tmp_path / "libcrypt.so.1").touch()  # the loader stops at the first file with this name
+    options = ("-t", "yarn-application", f"{MASTER}LD_LIBRARY_PATH={tmp_path}")
+    error = error_of(user, user.flow("run-application", *options, program))
+    assert "cannot load libcrypt.so.1" in error
+    assert "libxcrypt-compat" in error
+
+
+@pytest.mark.extended
+def test_python_that_cannot_start_is_reported_in_per_job_mode(user: User, program: str) -> None:
+    error = error_of(user, user.flow(*PER_JOB, "-d", f"{MASTER}PYTHONHOME=/nowhere", program))
+    assert "No module named 'encodings'" in error
+    assert "containerized.master.env.PYTHON*" in error
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("module", ["uvicorn", "grpc"])  # skein's client needs only the second
+def test_import_error_of_the_job_manager_is_reported(
+    user: User, tmp_path: Path, module: str
+) -> None:
+    (tmp_path / f"{module}.py").write_text("import ctypes\nctypes.CDLL('libabsent.so.7')\n")
+    options = (f"{MASTER}PYTHONPATH={tmp_path}", "-Dyarn.application-attempts=1")
+    error = error_of(user, user.yarn_session(*SESSION, *options))
+    assert "OSError: libabsent.so.7: cannot open shared object file" in error
+    assert "Hint: install the library" in error
+
+
+@pytest.mark.extended
+def test_failed_localization_is_reported(user: User) -> None:
+    archive = user.work / "damaged.tar.gz"
+    archive.write_bytes(b"not an archive")
+    error = error_of(user, user.yarn_session(*SESSION, f"-Dyarn.ship-archives={archive}"))
+    assert "the node could not fetch the container's files" in error
+    assert "Hint: check that the file is readable" in error
+
+
+@pytest.mark.extended
+def test_session_fails_if_no_task_manager_can_start(user: User) -> None:
+    ran = user.yarn_session(*SESSION, "-n", 1, f"{TASK_MANAGER}PYTHONHOME=/nowhere")
+    error = error_of(user, ran)
+    assert error.startswith("error: no TaskManager of application_")
+    assert "No module named 'encodings'" in error
+    assert "containerized.taskmanager.env.PYTHON*" in error.splitlines()[-1]
+
+
+@pytest.mark.extended
+def test_job_that_waits_for_slots_shows_why_task_managers_fail(
+    user: User, program: str, tmp_path: Path
+) -> None:
+    (tmp_path / "grpc.py").write_text("import absent_module\n")
+    options = (f"{TASK_MANAGER}PYTHONPATH={tmp_path}", "-Dslot.request.timeout=30s")
+    ran = user.flow(*PER_JOB, *options, program)
+    error = error_of(user, ran)
+    assert "No module named 'absent_module'" in error
+    assert "Hint: check that the import works" in error
+
+
+@contextmanager
+def session(user: User) -> Iterator[tuple[str, str]]:
+    """Start a session without TaskManagers, and yield its ID and the URL of its web UI."""
+    ran = user.yarn_session(*SESSION)
+    assert ran.returncode == 0, ran.stderr
+    application_id = re.findall(r"application_\d+_\d+", ran.stdout)[0]
+    try:
+        yield application_id, re.findall(r"Web Interface: (\S+)", ran.stdout + ran.stderr)[0]
+    finally:
+        user.yarn_session("-id", application_id, stdin="stop\n")
+
+
+def test_application_master_exposes_only_its_web_server(user: User) -> None:
+    with session(user) as (application_id, web_ui):
+        [jvm] = user.hadoop.processes(application_id, "com.anaconda.skein.ApplicationMaster")
+        hosts = {
+            connection.laddr.port: ipaddress.ip_address(connection.laddr.ip.removeprefix("::ffff:"))
+            for connection in jvm.net_connections("inet")
+            if connection.status in (psutil.CONN_LISTEN, psutil.CONN_NONE)
+        }
+        [supervisor] = user.hadoop.processes(
+            application_id, "flowyarn_engine.entrypoint.yarn.supervisor"
+        )
+        grpc_port = int(supervisor.environ()["SKEIN_APPMASTER_ADDRESS"].rpartition(":")[2])
+        assert hosts.pop(grpc_port).is_loopback
+        [web_host] = hosts.values()
+        assert web_host.is_unspecified
+        with urllib.request.urlopen(f"{web_ui}overview", timeout=DEADLINE_S) as response:
+            assert b'"taskmanagers"' in response.read()

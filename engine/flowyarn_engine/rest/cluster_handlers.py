@@ -74,7 +74,11 @@ class ClusterHandlers:
         )
 
     async def overview(self, _: Request) -> Response:
-        """Return the number of TaskManagers, of slots, and of jobs in each status."""
+        """Return the number of TaskManagers, of slots, and of jobs in each status.
+
+        While TaskManagers fail to start, `failed-starts` is the number of failures and
+        `last-start-failure` is the latest cause.
+        """
         return JSONResponse(cluster_responses.overview(self._jobs.overview(), __version__))
 
     async def prometheus(self, _: Request) -> Response:

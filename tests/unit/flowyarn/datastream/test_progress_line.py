@@ -98,6 +98,15 @@ def test_non_terminal_output_shows_only_the_reason_why_the_job_is_waiting(monkey
     assert out.getvalue() == "waiting: no slots\n"
 
 
+def test_cause_of_repeatedly_failing_task_manager_starts_is_printed_once(monkeypatch):
+    reasons = [
+        f"{n} starting; the last start failed: taskmanager-{n} on a: {cause}"
+        for n, cause in enumerate(["no Python", "no Python", "no disk"])
+    ]
+    answers = [JobProgress(JobStatus.RUNNING, 1000, (), waiting=reason) for reason in reasons]
+    assert printed_lines(monkeypatch, *answers) == [f"waiting: {reasons[n]}" for n in (0, 2)]
+
+
 def restarted(count, *last, status=JobStatus.RUNNING):
     """Return the progress after `count` restarts; `last` has (cause, checkpoint) pairs."""
     restarts = tuple(Restart(cause, 0, checkpoint) for cause, checkpoint in last)

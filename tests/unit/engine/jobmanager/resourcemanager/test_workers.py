@@ -20,6 +20,15 @@ def test_workers_are_requested_and_released_as_expected_for_each_scenario_file(
     check_transcript(path, WorkersDriver().run)
 
 
+def test_failed_starts_do_not_count_while_an_earlier_worker_is_still_starting() -> None:
+    driver = WorkersDriver()
+    for line in ("workers 1 2", "settle 0", "ended w2 bad", "settle 0", "ended w3 bad", "settle 0"):
+        driver.run(line)
+    assert driver.workers.failed_starts() == (0, "w3: bad")
+    driver.run("ended w1 worse")
+    assert driver.workers.failed_starts() == (2, "w1: worse")
+
+
 class WorkersDriver:
     """Runs transcript commands against `Workers`.
 

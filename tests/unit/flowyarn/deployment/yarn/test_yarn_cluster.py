@@ -310,21 +310,14 @@ def test_waiting_for_startup_raises_if_the_application_ends_early(
     assert raised.value.detail == "it broke"
 
 
-def test_startup_failure_includes_job_manager_log_tail(cluster: YarnCluster, yarn: Any) -> None:
-    """The first non-empty log is used, without the header and footer that NodeManagers add."""
-    container = "container_1_0001_01_000001"
-    app = {**RUNNING, "state": "FAILED", "diagnostics": "it broke"}
-    logs = f"http://{yarn.address}/node/containerlogs/{container}/me"
-    yarn.answers[f"/apps/{ID}"] = {"app": {**app, "amContainerLogs": logs}}
-    files = [
-        {"fileName": "jobmanager.err", "fileSize": "0"},
-        {"fileName": "jobmanager.log", "fileSize": "8"},
-    ]
-    directory = f"/ws/v1/node/containers/{container}/logs"
-    yarn.answers[directory] = {"containerLogsInfo": {"containerLogInfo": files}}
-    yarn.answers[f"{directory}/jobmanager.log"] = (
-        b"LogType:jobmanager.log\nLogLength:8\nLogContents:\nno room\n\nEnd of LogType\n"
-    )
+def test_startup_failure_shows_the_output_in_the_diagnostics(
+    cluster: YarnCluster, yarn: Any
+) -> None:
+    diagnostics = "the JobManager crashed\nlog> Traceback (most recent\nlog> MemoryError"
+    yarn.answers[f"/apps/{ID}"] = {
+        "app": {**RUNNING, "state": "FAILED", "diagnostics": diagnostics}
+    }
     with pytest.raises(ClusterError) as raised:
         start_up(cluster, "10s").wait_for_job_manager()
-    assert raised.value.detail == "it broke\nlast lines of jobmanager.log:\nno room"
+    assert raised.value.detail == "the JobManager crashed\nMemoryError"
+    assert raised.value.hint == "raise the JobManager's memory (-jm)"

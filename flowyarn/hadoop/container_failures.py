@@ -31,7 +31,7 @@ _LOCALIZATION = re.compile(
     r"Permission denied|No space|valid local directory|initialization failed|untarring"
 )
 _ATTEMPTS = re.compile(
-    r"Application \S+ failed (?P<count>\d+) times.*? AM Container for \S+ exited with\s+"
+    r"(Application \S+ failed (?P<count>\d+) times.*? )?AM Container for \S+ exited with\s+"
     r"exitCode: (?P<status>-?\d+)"
 )
 _USAGE = re.compile(
@@ -48,8 +48,10 @@ _NOISE = re.compile(
     r"at \S+\(|\.\.\. \d+ (more|common)|Traceback \(most|During handling of|The above exception|"
     r"Exception from container-launch|Container id:|Exit code:|Container exited with|Error files?:|"
     r"Last \d+ bytes of|For more detailed output|\. Failing the application|Stack trace:|"
-    r"Container killed on request|Killed by external signal"
+    r"Container killed on request|Killed by external signal|"
+    r"Python runtime state:|Current thread 0x|<no Python frame>"
 )
+_EXCEPTION_NAMES = re.compile(r"^(Caused by: |[\w.$]+Exception: )+")
 _FRAME = re.compile(r'\s+File ".*", line \d+')
 
 #: Patterns for a failure, each with its remedy. The first match applies. `{memory}` is the option
@@ -149,15 +151,16 @@ class ContainerFailure:
 
 
 def job_manager_failure(diagnostics: str) -> ContainerFailure:
-    """Return the failure of the JobManager's container, given an application's diagnostics.
+    """Return the failure of the JobManager's container, given the diagnostics from YARN.
 
-    Other diagnostics, such as a job's failure, are returned unchanged and without a remedy.
+    They may be an application's or an attempt's. Other diagnostics, such as a job's failure, are
+    returned unchanged and without a remedy.
     """
     lines = diagnostics.splitlines()
     # YARN repeats the output, and puts a timestamp in front of some lines.
     output = [line.partition(OUTPUT_PREFIX)[2] for line in lines if OUTPUT_PREFIX in line]
     if attempts := _ATTEMPTS.match(diagnostics):
-        times = "" if attempts["count"] == "1" else f" {attempts['count']} times"
+        times = "" if attempts["count"] in (None, "1") else f" {attempts['count']} times"
         summary = f"the JobManager's container failed{times}"
         if usage := _USAGE.search(diagnostics):
             kind = usage["kind"].lower()
@@ -165,6 +168,7 @@ def job_manager_failure(diagnostics: str) -> ContainerFailure:
             output = [f"{_MEMORY_KILL} {memory}: {usage[kind]}"]
         elif attempts["status"] == "-1000":
             summary += f", because {_NOT_LOCALIZED}"
+            output = _exception_messages(lines[1:])
         elif not output:
             summary += f" with exit code {attempts['status']}"
         output = output or lines[1:]
@@ -185,7 +189,7 @@ def localization_failure(diagnostics: str) -> str:
     """Describe why a TaskManager's node could not fetch its files, or return "" if it could."""
     if not _LOCALIZATION.search(diagnostics):
         return ""
-    cause = f"{_NOT_LOCALIZED}: {'; '.join(_relevant(diagnostics.splitlines())[-2:])}"
+    cause = f"{_NOT_LOCALIZED}: {'; '.join(_exception_messages(diagnostics.splitlines()))}"
     return _with_remedy(cause, f"{cause}\n{diagnostics}")
 
 
@@ -202,6 +206,12 @@ def _with_remedy(cause: str, text: str) -> str:
 def _remedy(text: str, memory: str, role: str) -> str:
     remedy = next((remedy for pattern, remedy in _REMEDIES if re.search(pattern, text)), "")
     return remedy.format(memory=memory, env=f"containerized.{role}.env.")
+
+
+def _exception_messages(output: list[str]) -> list[str]:
+    """Return the innermost messages of a Java exception, which YARN repeats in several forms."""
+    lines = (_DECORATION.sub("", line).strip() for line in output)
+    return _relevant(_EXCEPTION_NAMES.sub("", line) for line in lines)[-2:]
 
 
 def _relevant(output: Iterable[str]) -> list[str]:

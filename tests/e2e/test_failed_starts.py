@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import ipaddress
 import re
+import shutil
 import subprocess
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 import psutil
 import pytest
@@ -33,6 +33,15 @@ def program(user: User) -> str:
     return "one.py"
 
 
+def plant(user: User, option: str, name: str, content: str) -> tuple[str, str]:
+    """Return the options that ship a file, and set a search path (`option`) to its directory."""
+    directory = user.work / "planted"
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir()
+    (directory / name).write_text(content)
+    return f"-Dyarn.ship-files={directory}", f"{option}={directory.name}"
+
+
 def error_of(user: User, ran: subprocess.CompletedProcess[str]) -> str:
     """Return the error of a failed command, after checking that it is short."""
     print(ran.stderr)
@@ -52,12 +61,11 @@ def test_missing_java_on_the_node_is_reported(user: User) -> None:
 
 
 @pytest.mark.extended
-def test_unusable_libcrypt_is_reported_in_application_mode(
-    user: User, program: str, tmp_path: Path
-) -> None:
-    (tmp_path / "libcrypt.so.1").touch()  # the loader stops at the first file with this name
-    options = ("-t", "yarn-application", f"{MASTER}LD_LIBRARY_PATH={tmp_path}")
-    error = error_of(user, user.flow("run-application", *options, program))
+def test_unusable_libcrypt_is_reported_in_application_mode(user: User, program: str) -> None:
+    # The loader stops at the first file with this name.
+    options = plant(user, f"{MASTER}LD_LIBRARY_PATH", "libcrypt.so.1", "")
+    ran = user.flow("run-application", "-t", "yarn-application", *options, program)
+    error = error_of(user, ran)
     assert "cannot load libcrypt.so.1" in error
     assert "libxcrypt-compat" in error
 
@@ -71,12 +79,10 @@ def test_python_that_cannot_start_is_reported_in_per_job_mode(user: User, progra
 
 @pytest.mark.extended
 @pytest.mark.parametrize("module", ["uvicorn", "grpc"])  # skein's client needs only the second
-def test_import_error_of_the_job_manager_is_reported(
-    user: User, tmp_path: Path, module: str
-) -> None:
-    (tmp_path / f"{module}.py").write_text("import ctypes\nctypes.CDLL('libabsent.so.7')\n")
-    options = (f"{MASTER}PYTHONPATH={tmp_path}", "-Dyarn.application-attempts=1")
-    error = error_of(user, user.yarn_session(*SESSION, *options))
+def test_import_error_of_the_job_manager_is_reported(user: User, module: str) -> None:
+    source = "import ctypes\nctypes.CDLL('libabsent.so.7')\n"
+    options = plant(user, f"{MASTER}PYTHONPATH", f"{module}.py", source)
+    error = error_of(user, user.yarn_session(*SESSION, *options, "-Dyarn.application-attempts=1"))
     assert "OSError: libabsent.so.7: cannot open shared object file" in error
     assert "Hint: install the library" in error
 
@@ -100,15 +106,28 @@ def test_session_fails_if_no_task_manager_can_start(user: User) -> None:
 
 
 @pytest.mark.extended
-def test_job_that_waits_for_slots_shows_why_task_managers_fail(
-    user: User, program: str, tmp_path: Path
-) -> None:
-    (tmp_path / "grpc.py").write_text("import absent_module\n")
-    options = (f"{TASK_MANAGER}PYTHONPATH={tmp_path}", "-Dslot.request.timeout=30s")
-    ran = user.flow(*PER_JOB, *options, program)
+def test_job_that_waits_for_slots_shows_why_task_managers_fail(user: User, program: str) -> None:
+    options = plant(user, f"{TASK_MANAGER}PYTHONPATH", "grpc.py", "import absent_module\n")
+    ran = user.flow(*PER_JOB, *options, "-Dslot.request.timeout=30s", program)
     error = error_of(user, ran)
     assert "No module named 'absent_module'" in error
     assert "Hint: check that the import works" in error
+
+
+@pytest.mark.extended
+def test_deployment_timeout_shows_why_attempts_fail(user: User) -> None:
+    """YARN retries indefinitely if each failure expires before the next one."""
+    options = (
+        f"{MASTER}JAVA_HOME=/no/java",
+        "-Dyarn.application-attempt-failures-validity-interval=1ms",
+        "-Dyarn.deployment.timeout=20s",
+    )
+    ran = user.yarn_session(*SESSION, *options)
+    if "does not support setting" in ran.stderr:
+        pytest.skip("needs submission over REST")
+    error = error_of(user, ran)
+    assert "did not start within" in error
+    assert "/no/java/bin/java: No such file or directory" in error
 
 
 @contextmanager

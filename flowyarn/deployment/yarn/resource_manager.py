@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import json
 import re
 import subprocess
@@ -38,6 +39,7 @@ ENDED = ("FINISHED", "FAILED", "KILLED")
 
 #: The lengthy process tree dump that YARN appends when it kills a container for its memory usage.
 _PROCESS_TREE = re.compile(r"Dump of the process-tree for .*\n(\t\|- .*\n?)*")
+_DIAGNOSTICS_CELL = re.compile(r"Diagnostics Info:.*?<td>(.*?)</td>", re.DOTALL)
 
 
 @dataclass(frozen=True)
@@ -163,6 +165,21 @@ class ResourceManager:
         """Return an application's attempts as YARN's `appAttempt` objects."""
         response = self.get(f"/apps/{quote(application_id)}/appattempts", missing=True) or {}
         return list((response.get("appAttempts") or {}).get("appAttempt") or ())
+
+    def attempt_diagnostics(self, application_id: str, number: int) -> str:
+        """Return the diagnostics of an application attempt, or "" if they are unavailable.
+
+        YARN's REST API omits them, so they are read from the ResourceManager's web page.
+        """
+        attempt_id = f"{application_id.replace('application', 'appattempt')}_{number:06d}"
+        url = f"{self.url}/cluster/appattempt/{attempt_id}?{self._user_query}"
+        try:
+            with _CLIENT.request("GET", url, TIMEOUT_S) as response:
+                cell = _DIAGNOSTICS_CELL.search(response.read().decode(errors="replace"))
+        except (GssError, OSError):
+            return ""
+        text = re.sub(r"<[^>]*>", "", cell[1]) if cell else ""
+        return "\n".join(filter(None, map(str.strip, html.unescape(text).splitlines())))
 
     def containers(self, application_id: str) -> list[dict[str, Any]]:
         """Return the containers of all attempts of an application as YARN's `container` objects."""

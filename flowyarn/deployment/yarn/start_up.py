@@ -65,7 +65,7 @@ class StartUp:
 
         Raises:
             NoResourceError: If the deployment times out, or the JobManager can never fit its queue.
-            ClusterError: If the application ends first.
+            ClusterError: If the application ends first, or its attempts fail until the timeout.
         """
         while True:
             report = self._cluster.report()
@@ -134,6 +134,16 @@ class StartUp:
         self._line.print_line(f"{self._cluster.application_id}: {status}")
 
     def _timeout_error(self, status: str, report: ApplicationReport | None) -> FlowyarnError:
+        # YARN never gives up if failed attempts expire faster than they occur.
+        manager, application_id = self._cluster.resource_manager, self._cluster.application_id
+        attempt = max((int(entry["id"]) for entry in manager.attempts(application_id)), default=1)
+        if attempt > 1 and (text := manager.attempt_diagnostics(application_id, attempt - 1)):
+            failure = job_manager_failure(text)
+            return ClusterError(
+                f"{application_id} did not start within {self._limit} and {attempt} attempts",
+                detail="\n".join(failure.lines),
+                hint=failure.remedy or f"`flow logs -yid {application_id}` shows its logs",
+            )
         name = report.queue if report is not None else ""
         queue = self._cluster.resource_manager.queue(name) if name else None
         return NoResourceError(

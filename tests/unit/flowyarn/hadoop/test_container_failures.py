@@ -56,8 +56,11 @@ def test_task_manager_failure_has_a_remedy(output: str, remedy: str) -> None:
 
 
 def test_localization_failure_omits_the_stack_trace() -> None:
-    cause = "java.io.FileNotFoundException: File does not exist: hdfs://a/b"
-    failure = localization_failure(f"[2026-12-29 10:00:00.000]{cause}\n\tat org.A.b(A.java:1)\n")
+    cause = "File does not exist: hdfs://a/b"
+    failure = localization_failure(
+        f"[2026-12-29 10:00:00.000]{cause}\njava.io.FileNotFoundException: {cause}\n"
+        f"\tat org.A.b(A.java:1)\nCaused by: {cause}\n"
+    )
     assert failure.startswith(f"the node could not fetch the container's files: {cause}. Hint: ")
     assert localization_failure("Container released on a *lost* node") == ""
 

@@ -115,6 +115,25 @@ def test_job_that_waits_for_slots_shows_why_task_managers_fail(user: User, progr
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize(
+    ("container", "allocation", "usage", "flag"),
+    [
+        (MASTER, "b'x' * (1100 << 20)", "1 GB physical", "-jm"),
+        (TASK_MANAGER, "mmap.mmap(-1, 8 << 30, mmap.MAP_PRIVATE, 0)", "2.1 GB virtual", "-tm"),
+    ],
+    ids=["physical", "virtual"],
+)
+def test_memory_kill_during_the_start_is_reported(
+    user: User, container: str, allocation: str, usage: str, flag: str
+) -> None:
+    source = f"import mmap, signal\nmemory = {allocation}\nsignal.pause()\n"
+    options = plant(user, f"{container}PYTHONPATH", "sitecustomize.py", source)
+    error = error_of(user, user.yarn_session(*SESSION, "-n", 1, *options))
+    assert f" of {usage} memory used" in error
+    assert f"memory ({flag})" in error.splitlines()[-1]
+
+
+@pytest.mark.extended
 def test_deployment_timeout_shows_why_attempts_fail(user: User) -> None:
     """YARN retries indefinitely if each failure expires before the next one."""
     options = (

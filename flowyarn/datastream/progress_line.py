@@ -32,7 +32,7 @@ _FAILED_POLLS_MAX = 6
 _LAST_POLL_TIMEOUT_S = 1.0
 
 _WIPE = "\r\033[K"
-_BEFORE_START_FAILURE = re.compile(r"^.*the last start failed: \S+")
+_BEFORE_START_FAILURE = re.compile(r"^.*the last start failed: [^:]+")
 
 
 class ProgressLine:
@@ -140,7 +140,7 @@ class ProgressLine:
         if failure := failure_line(progress, self._reported_failures):
             self._reported_failures = progress.restarts
             self._stream.write(f"{wipe}{printable(failure)}\n")
-        # The counts and the TaskManager's name change with each failed start. Print its cause once.
+        # The counts, the TaskManager and its host change with each failed start, unlike the cause.
         waiting = _BEFORE_START_FAILURE.sub("", progress.waiting)
         if waiting and waiting != self._reported_waiting:
             self._reported_waiting = waiting

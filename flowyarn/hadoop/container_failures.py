@@ -52,6 +52,8 @@ _NOISE = re.compile(
     r"Python runtime state:|Current thread 0x|<no Python frame>"
 )
 _EXCEPTION_NAMES = re.compile(r"^(Caused by: |[\w.$]+Exception: )+")
+#: The directory of a container or of a localized archive, which differs between failures.
+_LOCAL_DIRECTORY = re.compile(r"/[^\s\"']*/(container_\w+|filecache/\d+/[^\s/]+)/")
 _FRAME = re.compile(r'\s+File ".*", line \d+')
 
 #: Patterns for a failure, each with its remedy. The first match applies. `{memory}` is the option
@@ -218,7 +220,7 @@ def _relevant(output: Iterable[str]) -> list[str]:
     """Return the last distinct lines, without boilerplate and all but one Python stack frame."""
     lines: list[str] = []
     is_source = False
-    for raw_line in dict.fromkeys(output):
+    for raw_line in dict.fromkeys(_LOCAL_DIRECTORY.sub("", line) for line in output):
         if _FRAME.match(raw_line):
             is_source = True
             if "<frozen " not in raw_line:

@@ -112,6 +112,7 @@ def test_job_that_waits_for_slots_shows_why_task_managers_fail(user: User, progr
     error = error_of(user, ran)
     assert "No module named 'absent_module'" in error
     assert "Hint: check that the import works" in error
+    assert ran.stderr.count("absent_module") == 2  # once while the job waits, and in the error
 
 
 @pytest.mark.extended

@@ -40,7 +40,7 @@ flow_check_node() {
     machine=$(uname -m)
     [ "$machine" = x86_64 ] || echo "node $NM_HOST has the architecture $machine"
     if touch .probe && chmod +x .probe && [ ! -x .probe ]; then
-        echo "$PWD on node $NM_HOST is mounted noexec"
+        echo "${PWD%%/usercache/*} on node $NM_HOST is mounted noexec"
     fi 2>/dev/null
 }
 """

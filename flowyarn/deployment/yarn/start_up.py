@@ -140,7 +140,8 @@ class StartUp:
         if attempt > 1 and (text := manager.attempt_diagnostics(application_id, attempt - 1)):
             failure = job_manager_failure(text)
             return ClusterError(
-                f"{application_id} did not start within {self._limit} and {attempt} attempts",
+                f"{application_id} did not start within {self._limit.to_seconds():g} s and "
+                f"{attempt} attempts",
                 detail="\n".join(failure.lines),
                 hint=failure.remedy or f"`flow logs -yid {application_id}` shows its logs",
             )

@@ -229,6 +229,8 @@ def _relevant(output: Iterable[str]) -> list[str]:
             continue
         is_source = is_source and raw_line.startswith("    ")
         line = _DECORATION.sub("", raw_line).strip()
+        if line.startswith("Fatal Python error: init_"):
+            lines.clear()  # the interpreter's path configuration
         if line and not is_source and not _NOISE.match(line):
             lines.append(line[:_LINE_CHARS_MAX])
     return list(dict.fromkeys(lines))[-_LINES_MAX:]

@@ -21,10 +21,13 @@ from pathlib import Path
 from benchmarks import ROOT
 from benchmarks.options import Options
 from benchmarks.results import FLOWYARN, Series
+from flowyarn.deployment.yarn.container_variables import master_variables
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
 MASTER_MIB, WORKER_MIB = 768, 512
 SIZES = ("-yjm", f"{MASTER_MIB}", "-ytm", f"{WORKER_MIB}", "-ys", "1")
+#: With its defaults, skein's JVM exceeds YARN's virtual memory limit.
+_MASTER_VARIABLES = master_variables({})
 JOB = """
 import time
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -44,7 +47,9 @@ service = skein.Service(
 )
 spec = skein.ApplicationSpec(
     name="skein alone", services=dict(worker=service),
-    master=skein.Master(resources=skein.Resources(memory={MASTER_MIB}, vcores=1)),
+    master=skein.Master(
+        resources=skein.Resources(memory={MASTER_MIB}, vcores=1), env={_MASTER_VARIABLES}
+    ),
 )
 with skein.Client(security=skein.Security.new_credentials(), log_level="ERROR") as client:
     app = client.submit_and_connect(spec)

@@ -19,6 +19,9 @@ from hadoop_cluster.web import Authority
 
 # Nodes offer more memory and vcores than this machine has, because test containers are idle.
 NODE_VCORES = 32
+#: Both checks are on by default. From Hadoop 3.2 on, a NodeManager leaves them to cgroups, which
+#: are not used here, unless enforcement is off.
+MEMORY_CHECKS = {"yarn.nodemanager.resource.memory.enforced": "false"}
 _SMALL_QUEUE_PERCENT = 10
 _LOG4J = """log4j.rootLogger=${hadoop.root.logger}
 hadoop.root.logger=INFO,console
@@ -161,6 +164,7 @@ def _yarn(home: Home, settings: Settings, jars: Sequence[Path]) -> dict[str, obj
         "yarn.scheduler.minimum-allocation-mb": 128,
         "yarn.scheduler.maximum-allocation-mb": settings.node_memory_mib,
         "yarn.scheduler.maximum-allocation-vcores": NODE_VCORES,
+        **MEMORY_CHECKS,
         "yarn.log-aggregation-enable": "true",
         "yarn.nodemanager.remote-app-log-dir": "/tmp/logs",
         "yarn.application.classpath": ",".join(map(str, [home.configuration, *classes])),
@@ -181,11 +185,6 @@ def _node(home: Home, settings: Settings, node: int) -> dict[str, object]:
         f"{manager}.resource.cpu-vcores": NODE_VCORES,
         # Omit HADOOP_CONF_DIR, because some real nodes do not provide it.
         f"{manager}.env-whitelist": "JAVA_HOME,PATH,LANG,TZ",
-        # Enforcement relies on cgroups, which are not used here. The NodeManager polls memory usage
-        # itself only if enforcement is off.
-        f"{manager}.resource.memory.enforced": "false",
-        f"{manager}.pmem-check-enabled": "true",
-        f"{manager}.vmem-check-enabled": "false",
         f"{manager}.container-monitor.interval-ms": 1000,
         f"{manager}.delete.debug-delay-sec": 0,
         f"{manager}.disk-health-checker.interval-ms": 5000,

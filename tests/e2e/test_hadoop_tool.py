@@ -23,6 +23,8 @@ from hadoop import TOOL, Hadoop, User, run_tool, running_cluster, wait_until
 from ports import free_port
 from run_directory import scratch_directory
 
+from flowyarn.deployment.yarn.container_variables import master_variables
+
 # The check for leftovers at the end of the module needs the shared cluster.
 pytestmark = pytest.mark.usefixtures("hadoop")
 
@@ -186,7 +188,11 @@ def submit(user: User, script: str, memory_mib: int = 400) -> str:
     """Submit a script as an ApplicationMaster and return the application ID."""
     specification = {
         "name": "script",
-        "master": {"resources": {"memory": memory_mib, "vcores": 1}, "script": script},
+        "master": {
+            "resources": {"memory": memory_mib, "vcores": 1},
+            "script": script,
+            "env": master_variables({}),  # a default JVM exceeds the virtual memory limit
+        },
     }
     # JSON is valid YAML.
     (user.work / "script.yaml").write_text(json.dumps(specification))
@@ -250,18 +256,20 @@ def logs_of(user: User, application_id: str) -> str:
 
 
 @pytest.mark.extended
-def test_container_over_memory_limit_is_killed(user: User) -> None:
-    eater = 'x = b"x" * (800 * 1024 ** 2)'
-    app = run_in_container(
-        user, f"/usr/bin/python3 -c '{eater}; import time; time.sleep(20)'", memory_mib=512
-    )
+@pytest.mark.parametrize(
+    ("limit", "allocation"),
+    [("physical", 'b"x" * (1100 << 20)'), ("virtual", "mmap.mmap(-1, 3 << 30)")],
+)
+def test_container_over_memory_limit_is_killed(user: User, limit: str, allocation: str) -> None:
+    program = f"import mmap, time; x = {allocation}; time.sleep(20)"
+    app = run_in_container(user, f"/usr/bin/python3 -c '{program}'", memory_mib=1024)
     assert app["finalStatus"] == "FAILED"
     # YARN may kill skein before it deletes its staging directory.
     for directory in user.hadoop.staging(app["id"]):
         user.hadoop.filesystem.rm(directory, recursive=True)
     # The diagnostics depend on which process exit is noticed first, so check the NodeManager logs.
     container = f"container{app['id'].removeprefix('application')}_"
-    complaint = re.compile(rf"{container}\w+\].* beyond the 'PHYSICAL' memory limit")
+    complaint = re.compile(rf"(?i){container}\w+\].* beyond (the ')?{limit}'? memory limit")
     logs = (user.hadoop.conf_dir.parent / "logs").glob("nodemanager*.log")
     assert any(complaint.search(log.read_text()) for log in logs), app["diagnostics"]
 

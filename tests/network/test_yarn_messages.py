@@ -48,9 +48,6 @@ def shared_yarn() -> Iterator[Yarn]:
         f"{_PREEMPTION}.max_wait_before_kill": 1000,
         f"{_PREEMPTION}.natural_termination_factor": 1,
         f"{_PREEMPTION}.total_preemption_per_round": 1,
-        "yarn.nodemanager.vmem-pmem-ratio": 20,
-        # Otherwise, Hadoop 3.4 leaves the limits to cgroups, which this cluster does not use.
-        "yarn.nodemanager.resource.memory.enforced": "false",
     }
     with Network() as network:
         queues = {"default": (10, 100), "urgent": (90, 100)}

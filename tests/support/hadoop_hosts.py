@@ -25,7 +25,7 @@ from typing import Any, Final
 from client_environment import create_client_environment
 from deadline import DEADLINE_S
 from hadoop_cluster import distribution
-from hadoop_cluster.configuration import write_directory
+from hadoop_cluster.configuration import MEMORY_CHECKS, write_directory
 from hadoop_cluster.masters import DATA_NODE, NAME_NODE, NODE_MANAGER, RESOURCE_MANAGER, Master
 from hosts import ROOT, Host, Network
 from kafka_server import KafkaServer
@@ -126,6 +126,7 @@ class Yarn:
             # With the default of 30 s, one connection reset would make a node expire.
             "yarn.resourcemanager.connect.retry-interval.ms": 1000,
             "yarn.resourcemanager.scheduler.monitor.enable": str(len(queues) > 1).lower(),
+            **MEMORY_CHECKS,
             **yarn_site,
         }
         files = {"yarn-site.xml": site, "capacity-scheduler.xml": _scheduler(queues)}

@@ -18,6 +18,7 @@ _INSTALL = Path(__file__).parents[2] / "scripts" / "install-packages"
 _PACKAGES = {
     "chromedriver": ["chromium-driver"],
     "chromium": ["chromium", "fonts-dejavu-core"],
+    "gcc": ["gcc", "libc6-dev"],
     "javac": ["default-jdk-headless"],
     "kadmin.local": ["krb5-admin-server"],
     "kinit": ["krb5-user"],

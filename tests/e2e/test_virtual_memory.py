@@ -181,7 +181,7 @@ def test_session_rejects_the_job_that_would_exceed_its_limit(
         ran = sql(user, application_id, script)
         assert "no virtual memory left for another job" in ran.stderr, ran.stderr
         assert "jobmanager.memory.process.size" in ran.stderr
-        accepted = (ran.stdout + ran.stderr).count("Job ID")
+        accepted = ran.stderr.count("Job ID")
         assert accepted >= 4
 
         def running() -> bool:

@@ -120,6 +120,7 @@ def session(alice: User) -> Iterator[str]:
     assert f'echo "stop" | yarn-session -id {application_id}' in ran.stdout
     assert f"yarn application -kill {application_id}" in ran.stdout
     assert f"{application_id}: " in ran.stderr and "\x1b" not in ran.stderr
+    assert "requesting 768 MiB instead of 640 MiB for a TaskManager with 2 slots" in ran.stderr
     yield application_id
     stop_session(alice, application_id)
 
@@ -135,7 +136,7 @@ def test_session_has_requested_name_and_resources(alice: User, session: str) -> 
 
     wait_until(there, "two TaskManagers of two slots")
     sizes = {container["totalMemoryNeededMB"] for container in alice.hadoop.containers(session)}
-    assert sizes == {768, 640}
+    assert sizes == {768}  # two slots need more virtual memory than a container of 640 MiB has
 
 
 def test_flow_commands_find_the_running_session_without_an_application_id(

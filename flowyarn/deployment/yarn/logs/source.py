@@ -17,7 +17,11 @@ from flowyarn.client.logs.rest_source import RestLogs
 from flowyarn.client.logs.source import LogFile, LogListing, LogProcess
 from flowyarn.client.rest_client import RestClient
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
-from flowyarn.deployment.yarn.logs.aggregated import AggregatedLogs, UnknownFormatError
+from flowyarn.deployment.yarn.logs.aggregated import (
+    AggregatedFile,
+    AggregatedLogs,
+    UnknownFormatError,
+)
 from flowyarn.deployment.yarn.logs.containers import Container, ContainerNames, Containers
 from flowyarn.deployment.yarn.logs.node_manager import (
     ContainerUnknownError,
@@ -82,7 +86,9 @@ class YarnLogs:
         #: The log files of finished containers, by container ID. These files no longer change.
         self._final: dict[str, list[LogFile]] = {}
         self._ended_at: float | None = None
-        self._by_command: list[LogFile] | None = None
+        #: The aggregated log files of all containers, including those that the filter excludes.
+        self._aggregated: list[LogFile] = []
+        self._has_run_command = False
         self._reported: set[str] = set()
 
     def poll(self) -> LogListing:
@@ -119,10 +125,8 @@ class YarnLogs:
         processes = {
             container.process.id: container.process for container in self._containers.discovered
         }
-        if self._collected is not None:
-            for file in self._collected.files():
-                process = self._names.process(file.container, file.node)
-                processes.setdefault(file.container, process)
+        for file in self._aggregated:
+            processes.setdefault(file.process.id, file.process)
         return list(processes.values())
 
     def _application(self) -> dict[str, Any] | None:
@@ -191,6 +195,8 @@ class YarnLogs:
         done = status in _COLLECTED or now - self._ended_at > COLLECT_TIMEOUT_S
         collected = self._from_hdfs(str(app["user"]), done)
         aggregated_ids = {file.process.id for file in collected}
+        if status == "DISABLED":  # the nodes retain the logs for some hours
+            self._containers.refresh()
         node_files = [] if not self._containers.discovered else self._on_nodes()
         files = [
             *collected,
@@ -226,28 +232,29 @@ class YarnLogs:
         self._collected = self._collected or AggregatedLogs(
             self._hadoop, self._application_id, user
         )
-        if self._by_command is not None:
-            return self._by_command
-        try:
-            files = self._collected.files()
-        except UnknownFormatError as error:
-            if not done:
-                return []
-            self._by_command = self._from_yarn_command(user, error)
-            return self._by_command
-        self._names.register(file.container for file in files)
-        log_files = []
-        for file in files:
-            process = self._names.process(file.container, file.node)
-            if self._process_filter(process):
-                log_files.append(
-                    LogFile(process, file.name, file.size, file.modified, None, True, file.read)
-                )
-        return log_files
+        if not self._has_run_command:
+            try:
+                self._aggregated = self._log_files(self._collected.files())
+            except UnknownFormatError as error:
+                if done:
+                    self._aggregated = logs_by_command(self._application_id, user, error)
+                    self._has_run_command = True
+        return [file for file in self._aggregated if self._process_filter(file.process)]
 
-    def _from_yarn_command(self, user: str, error: UnknownFormatError) -> list[LogFile]:
-        logs = logs_by_command(self._application_id, user, error)
-        return [file for file in logs if self._process_filter(file.process)]
+    def _log_files(self, files: list[AggregatedFile]) -> list[LogFile]:
+        self._names.register(file.container for file in files)
+        return [
+            LogFile(
+                self._names.process(file.container, file.node),
+                file.name,
+                file.size,
+                file.modified,
+                None,
+                True,
+                file.read,
+            )
+            for file in files
+        ]
 
     def _list_unknown_application(self) -> LogListing:
         """List the logs that may remain on HDFS for an application unknown to the
@@ -275,7 +282,15 @@ class YarnLogs:
             self._report(f"some nodes have not aggregated their logs yet ({status or 'unknown'})")
         elif status != "SUCCEEDED":
             self._report(f"YARN could not aggregate all logs ({status})")
-        if not files and self._collected is not None and not self._collected.files():
+        if not files and self._collected is not None and not self._aggregated:
+            if status == "DISABLED":
+                if not all(map(self._process_filter, self.processes())):
+                    return  # the other containers may still have logs
+                raise ClusterError(
+                    f"the logs of {self._application_id} are no longer available",
+                    detail="log aggregation is disabled, and no running node has the logs",
+                    hint="yarn.nodemanager.log.retain-seconds sets how long nodes retain logs",
+                )
             where = " or ".join(self._collected.directories)
             raise ClusterError(
                 f"the logs of {self._application_id} are no longer available",

@@ -215,8 +215,22 @@ class ApplicationDirectory:
         if store.endswith(f"/{self.application_id}"):
             with suppress(FileNotFoundError):
                 hdfs.filesystem(store).rm(store, recursive=True)
+        path = self._plain(self.url)
         with suppress(FileNotFoundError):
-            self._filesystem.rm(self._plain(self.url), recursive=True)
+            try:
+                self._filesystem.rm(path, recursive=True)
+            except PermissionError:  # see `protect`
+                set_permission(self._filesystem, path, 0o700)
+                self._filesystem.rm(path, recursive=True)
+
+    def protect(self) -> None:
+        """Make the directory read-only, so that it can be deleted only with `remove`.
+
+        Raises:
+            ClusterError: If an HDFS operation fails.
+        """
+        with suppress(FileNotFoundError):
+            set_permission(self._filesystem, self._plain(self.url), 0o500)
 
     def job_store(self, storage_dir: str | None) -> str:
         """Return the URL of the job store, from which a new JobManager recovers the jobs.

@@ -106,6 +106,8 @@ END_GRACE_S = 2.0
 ADDRESS_KEY = "flow.jobmanager"
 #: The file that stores the RPC port for the next JobManager in the same container.
 _PORT_FILE = "rpc-port"
+#: A file that the container has only if skein's Java driver has submitted the application.
+_DRIVER_JAR = ".skein.jar"
 #: Seconds between checks of the leases on shared archives. A lease marks an uploaded archive as in
 #: use, so that cleanup does not delete it.
 _LEASE_CHECK_S = 3600.0
@@ -506,6 +508,11 @@ class _Attempt:
         base = self._specification.base_url
         directory = ApplicationDirectory(filesystem(base), base, self._container.application_id)
         directory.create()
+        if (self._container.directory / _DRIVER_JAR).exists():
+            # skein's driver tells the ApplicationMaster to delete the uploads when it exits. One
+            # that YARN has already replaced would delete the files that its successor needs.
+            staging = self._specification.staging_url
+            ApplicationDirectory(filesystem(staging), staging, directory.application_id).protect()
         return directory
 
     async def _announce(self, address: JobManagerAddress, proxied_port: int) -> None:

@@ -25,6 +25,7 @@ from flowyarn.errors import (
     ConfigurationError,
     FlowyarnError,
 )
+from flowyarn.hadoop import viewfs
 from flowyarn.hadoop.security.gssapi import GssError
 from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, to_authentication_error
 from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE, name_nodes
@@ -113,8 +114,10 @@ def filesystem(url: str) -> AbstractFileSystem:
     parts = urlsplit(url)
     if parts.scheme not in SCHEMES:
         return _other(url)
+    # `hostname` is in lower case, but nameservices and mount tables have case-sensitive names.
+    host = parts.hostname if parts.port else parts.netloc.rpartition("@")[2] or None
     try:
-        return _instance(parts.scheme, parts.hostname, parts.port, os.getpid())
+        return _instance(parts.scheme, host, parts.port, os.getpid())
     except (RuntimeError, OSError) as error:
         raise translated(error, f"{parts.scheme}://{parts.netloc}") from error
 
@@ -140,6 +143,9 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
         "dfs.client.failover.max.attempts": str(max(1, tries)),
         "dfs.client.failover.sleep.max.millis": str(_PAUSE_MS),
     }
+    if scheme == "viewfs":
+        host = viewfs.table_of(site, f"viewfs://{host or ''}")
+        settings |= viewfs.native_settings(site, host)
     instance: AbstractFileSystem = _class(scheme)(host=host, port=port, **settings)
     return instance
 
@@ -235,6 +241,12 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         return error
     text = str(error)
     first = _first_line(text) or repr(error)
+    if viewfs.NOT_MOUNTED in text:
+        return HdfsNotFoundError(
+            f"{path} is not below a ViewFS mount point that leads to HDFS",
+            hint="fs.viewfs.mounttable.* in core-site.xml lists the mount points; for another "
+            "kind of file system, use the URL that the mount point leads to",
+        )
     if isinstance(error, FileNotFoundError) or "FileNotFoundException" in text:
         # Include the original message only if it is a sentence (contains a space). Such a message
         # specifies which path is missing, for example the directory or the source of a rename.
@@ -267,6 +279,12 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
             detail="HADOOP_CONF_DIR does not point to a directory whose core-site.xml sets "
             "fs.defaultFS",
             hint="set HADOOP_CONF_DIR, or specify the NameNode: hdfs://HOST:8020/...",
+        )
+    if "No viewfs fallback mount" in text or "Only hdfs mounts" in text:
+        return ConfigurationError(
+            f"the ViewFS mount table of {path} has no mount point on HDFS",
+            detail="core-site.xml has no such fs.viewfs.mounttable.NAME.link.* property",
+            hint="set HADOOP_CONF_DIR to the cluster's configuration directory",
         )
     if "No NameNode hosts found" in text:
         return ConfigurationError(

@@ -78,10 +78,11 @@ class Probe:
     def _make_directories_by_rpc(self, homes: Mapping[str, str]) -> None:
         """Create the directories with `hdfs dfs`, for when WebHDFS cannot authenticate users."""
         ticket()  # writes the ticket to a cache file for Java
+        hdfs = self._settings.default_fs  # ViewFS does not create the targets of its links
         for command in (
-            ["-mkdir", "-p", "/tmp", *homes],
-            ["-chmod", "1777", "/tmp"],
-            *(["-chown", user, directory] for directory, user in homes.items()),
+            ["-mkdir", "-p", *(hdfs + directory for directory in ("/tmp", *homes))],
+            ["-chmod", "1777", f"{hdfs}/tmp"],
+            *(["-chown", user, hdfs + directory] for directory, user in homes.items()),
         ):
             result = self._run("hdfs", "dfs", *command)
             if result is None or result.returncode != 0:

@@ -18,7 +18,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config.options import KERBEROS_CONF, KERBEROS_KEYTAB, KERBEROS_PRINCIPAL
 from flowyarn.deployment.yarn.principals import local_name
 from flowyarn.errors import ConfigurationError
-from flowyarn.hadoop import site_files
+from flowyarn.hadoop import site_files, viewfs
 from flowyarn.hadoop.metastore.client import MetastoreSettings
 from flowyarn.hadoop.security.kerberos import log_in, principal
 from flowyarn.hadoop.security.tokens import FILE_VARIABLE
@@ -126,7 +126,7 @@ class HadoopConfiguration:
                 detail=f"fs.defaultFS in {self.directory / 'core-site.xml'} is {url or 'not set'}",
                 hint="set HADOOP_CONF_DIR to the cluster's configuration directory",
             )
-        return url
+        return f"viewfs://{viewfs.DEFAULT_TABLE}" if url == "viewfs:" else url
 
     @property
     def resource_manager_urls(self) -> list[str]:

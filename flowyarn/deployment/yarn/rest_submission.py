@@ -22,6 +22,7 @@ from flowyarn.deployment.yarn.shipped_files import ARCHIVES
 from flowyarn.deployment.yarn.skein_client import (
     TASK_MANAGER_SERVICE,
     ApplicationRequest,
+    file_class,
     specification,
     submission_error,
 )
@@ -235,9 +236,7 @@ def _stat_resource(files: AbstractFileSystem, url: str) -> Resource:
 
 def _file(resource: Resource, kind: str = "FILE", visibility: str = "APPLICATION") -> Any:
     """Convert a resource to a `skein.File`."""
-    import skein
-
-    return skein.File(
+    return file_class()(
         resource.url,
         type=kind,
         visibility=visibility,

@@ -12,6 +12,7 @@ application uses a copy of the real jar on the cluster's file system, which the 
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib.util
 import os
 import subprocess
@@ -25,6 +26,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import urlsplit
 
 from flowyarn.deployment.yarn.application_options import Acl
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
@@ -341,13 +343,30 @@ def _file(request: ApplicationRequest) -> Callable[[str, str], Any]:
 
     The function is the `file` argument of `specification`. skein uploads local files itself.
     """
-    import skein
 
     def file(name: str, source: str) -> Any:
         resource_type = "ARCHIVE" if name in request.archives else "FILE"
-        return skein.File(source, type=resource_type, visibility=request.visibility(source))
+        return file_class()(source, type=resource_type, visibility=request.visibility(source))
 
     return file
+
+
+@functools.cache
+def file_class() -> type[Any]:
+    """Return a subclass of `skein.File` that does not convert its URL's host to lower case.
+
+    The host may be the name of a nameservice or of a ViewFS mount table, which is case-sensitive.
+    """
+    import skein
+
+    class File(skein.File):  # type: ignore[misc]
+        def to_protobuf(self) -> Any:
+            message, url = super().to_protobuf(), urlsplit(self.source)
+            if url.port is None:
+                message.source.host = url.netloc
+            return message
+
+    return File
 
 
 def specification(

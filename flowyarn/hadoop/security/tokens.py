@@ -17,6 +17,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from flowyarn.hadoop import viewfs
+
 #: The environment variable from which Hadoop and hdfs-native read the token file's path.
 FILE_VARIABLE: Final = "HADOOP_TOKEN_FILE_LOCATION"
 #: The environment variable that tells a container that its delegation tokens are refreshed. It is
@@ -160,7 +162,7 @@ def write_private(path: Path, data: bytes) -> None:
 
 def name_nodes(site: Mapping[str, str], others: Iterable[str] = ()) -> list[str]:
     """Return the "host:port" of the NameNodes in the Hadoop configuration and in `others`."""
-    urls = [site.get("fs.defaultFS", ""), *others]
+    urls = viewfs.mounted(site, [site.get("fs.defaultFS", ""), *others])
     rpc = [value for key, value in site.items() if "namenode.rpc-address" in key]
     return [url.removeprefix("hdfs://").strip("/") for url in (*urls, *rpc) if _PORT.search(url)]
 

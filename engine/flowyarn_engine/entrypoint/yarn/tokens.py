@@ -17,6 +17,7 @@ from typing import Final
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError
+from flowyarn.hadoop import viewfs
 from flowyarn.hadoop.application_directory import KEYTAB_FILE
 from flowyarn.hadoop.hdfs import retry_timeout_s
 from flowyarn.hadoop.security.gssapi import Keytab
@@ -57,8 +58,8 @@ class FileSystem:
 
 
 def file_systems(site: Mapping[str, str], urls: Iterable[str]) -> Iterator[FileSystem]:
-    """Resolve each distinct URL to a file system, using the Hadoop configuration `site`."""
-    for url in dict.fromkeys(urls):
+    """Resolve the URLs to their distinct file systems, using the Hadoop configuration `site`."""
+    for url in viewfs.mounted(site, urls):
         name = url.removeprefix("hdfs://").strip("/")
         if ":" in name:
             yield FileSystem(name, (name,))

@@ -70,6 +70,12 @@ def test_yarn_application_request_is_converted_to_a_skein_specification() -> Non
     assert "acls" not in fields or not fields["acls"]["enable"]
 
 
+@pytest.mark.parametrize("url", ["hdfs://NameService/a", "viewfs://ClusterX/a"])
+def test_file_keeps_the_case_of_a_nameservice_or_mount_table(url: str) -> None:
+    source = _file(REQUEST)("a", url).to_protobuf().source
+    assert f"{source.scheme}://{source.host}{source.file}" == url
+
+
 @pytest.mark.parametrize(
     ("message", "words", "detail"),
     [

@@ -153,6 +153,7 @@ nav:
       - deployment/memory.md
       - deployment/security.md
       - deployment/production-checklist.md
+      - deployment/tested-platforms.md
   - Operations:
       - operations/web-ui.md
       - operations/checkpointing.md

@@ -251,7 +251,7 @@ class ResourceManager:
     # -------------------------------------------------------------------- submitting applications
 
     def authenticates_user(self) -> bool:
-        """Return whether REST requests are authenticated as this user (needs Hadoop 3.3+)."""
+        """Return whether REST requests are authenticated as this user (never on Hadoop 2)."""
         try:
             response = self._request(f"/userinfo?{self._user_query}", missing=True)
         except ClusterUnreachableError:

@@ -31,6 +31,7 @@ from flowyarn.deployment.yarn.logs.node_manager import (
 from flowyarn.deployment.yarn.logs.yarn_command import logs_by_command
 from flowyarn.deployment.yarn.resource_manager import ENDED, ResourceManager
 from flowyarn.errors import ClusterError
+from flowyarn.hadoop.container_failures import job_manager_failure
 from flowyarn.system.clock import SystemClock
 
 #: The time in seconds that nodes may take to aggregate the logs after the application ends.
@@ -203,9 +204,11 @@ class YarnLogs:
             *(file for file in node_files if file.process.id not in aggregated_ids),
         ]
         if not files and not self._has_run():
+            failure = job_manager_failure(str(app.get("diagnostics") or "").strip())
             raise ClusterError(
                 f"{self._application_id} ended before any of its containers ran",
-                detail=str(app.get("diagnostics") or "").strip() or None,
+                detail="\n".join(failure.lines) or None,
+                hint=failure.remedy or None,
             )
         if done:
             self._explain(status, files)

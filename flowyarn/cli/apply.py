@@ -99,7 +99,7 @@ def apply(
         # The jobs' programs run in the directory that contains jobs.yaml. A relative `config_dir`
         # would resolve to the wrong path there.
         cluster = replace(cluster, config_dir=os.path.abspath(config_dir))
-    rest = cluster_client(cluster, yarn)
+    rest = cluster_client(cluster, yarn, read_only=dry_run)
     upgrades = Upgrades(rest, timeout_s=timeout_s, report=click.echo)
     with contextlib.chdir(manifest.directory), tempfile.TemporaryDirectory() as scratch:
         # Build the jobs in read-only mode first, to compare them with the deployed jobs. This build

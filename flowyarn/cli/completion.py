@@ -34,7 +34,8 @@ def jobs_of_cluster(
         # Discard stderr, because error messages would garble the command line that the user is
         # typing.
         with contextlib.redirect_stderr(io.StringIO()):
-            jobs = cluster_client(ClusterOptions(**values), yarn).get("/jobs/overview")["jobs"]
+            client = cluster_client(ClusterOptions(**values), yarn, read_only=True)
+            jobs = client.get("/jobs/overview")["jobs"]
     except FlowyarnError:
         return []
     return [

@@ -35,7 +35,7 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
     Raises:
         UsageError: If the ID matches no job or several jobs.
     """
-    client = cluster_client(cluster, yarn)
+    client = cluster_client(cluster, yarn, read_only=True)
     path = f"/jobs/{resolve_job_id(client, job_id)}"
     job = client.get(path)
     if as_json:

@@ -53,7 +53,7 @@ def list_jobs(
     if not (running or scheduled):
         running = scheduled = True
     try:
-        client = cluster_client(cluster, yarn)
+        client = cluster_client(cluster, yarn, read_only=True)
         if not as_json:
             click.echo("Waiting for response...")
         overview = client.get("/jobs/overview")

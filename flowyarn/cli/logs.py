@@ -171,7 +171,7 @@ def _source(
     hadoop = HadoopConfiguration.load(configuration=values)
 
     def rest() -> RestClient:
-        return YarnCluster(values, application_id, hadoop=hadoop).rest()
+        return YarnCluster(values, application_id, hadoop=hadoop).read_only_rest()
 
     return YarnLogs(hadoop, application_id, _warn, process_filter, rest)
 

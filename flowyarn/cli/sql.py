@@ -89,7 +89,7 @@ def sql(
         is_embedded=target.name == LOCAL,
         as_json=as_json,
         verbose=cluster.verbose,
-        cluster=partial(cluster_client, cluster),
+        cluster=partial(cluster_client, cluster, read_only=True),
     )
     set_listener(shell.listener)
     with graceful_termination():

@@ -34,4 +34,4 @@ def web(read_only: bool, cluster: ClusterOptions, yarn: YarnOptions) -> None:
     cluster's jobs, but cannot submit jobs, fetch job results or shut down the cluster. REST clients
     send the token in the header `Authorization: Bearer TOKEN`.
     """
-    click.echo(cluster_client(cluster, yarn).web_address(view=read_only))
+    click.echo(cluster_client(cluster, yarn, read_only=True).web_address(view=read_only))

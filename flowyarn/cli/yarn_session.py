@@ -85,7 +85,7 @@ def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: 
 
     with interruptible(), YarnClusterDescriptor(values) as descriptor:
         cluster = descriptor.deploy(Payload(mode=SESSION, attached=not detached))
-        address = cluster.address()
+        address = cluster.started_address()
     path = properties_file(values)
     write_properties(path, LastSession(cluster.application_id, properties))
     if detached:
@@ -114,7 +114,7 @@ def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> i
         specification = ClusterSpecification.from_configuration(configuration)
         StartUp(cluster, configuration, specification, line).wait_for_job_manager()
         line.clear()
-    address = cluster.address()
+    address = cluster.started_address()
     if detached:
         _show(cluster, address)
         click.echo(_stop_instructions(application_id, values))

@@ -40,6 +40,11 @@ DEFAULT_REST_PORT = 8081
 #: The timeout for one response (s). Waiting for a job uses many short requests.
 DEFAULT_TIMEOUT_S = 30.0
 
+_NO_CLUSTER_HINT = (
+    "start a cluster with `flow cluster start`, specify another cluster with -m host:port, or run "
+    "the job in this process with -t local"
+)
+
 
 @dataclass(frozen=True)
 class Response:
@@ -125,6 +130,7 @@ class RestClient:
         timeout_s: The timeout for one response, in seconds.
         successor: Returns a client for the current leader JobManager. None if the leader never
             changes.
+        unreachable_hint: Returns the remedy for an unreachable JobManager, given its URL.
 
     Raises:
         UsageError: If the address is invalid.
@@ -145,6 +151,7 @@ class RestClient:
         find: Callable[[str], int | None] = lambda url: None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         successor: Callable[[], RestClient] | None = None,
+        unreachable_hint: Callable[[str], str] = lambda url: _NO_CLUSTER_HINT,
     ) -> None:
         self.url = parse_address(address)
         self._socket_path = socket_path
@@ -154,6 +161,7 @@ class RestClient:
         self._trusted_token = trusted_token
         self.successor = successor
         self._find = find
+        self._unreachable_hint = unreachable_hint
         self._timeout_s = timeout_s
         self._resolved = False
 
@@ -284,7 +292,7 @@ class RestClient:
 
         response = self._first_verified(exchange)
         if response.status >= 400:
-            raise _error_from_response(method, path, response, self.url)
+            raise error_from_response(method, path, response, self.url)
         return response
 
     def _probe(self, route: Route) -> str | None:
@@ -340,8 +348,7 @@ class RestClient:
         return ClusterUnreachableError(
             f"the JobManager at {parts.hostname}:{parts.port} cannot be reached",
             detail=reason,
-            hint="start a cluster with `flow cluster start`, specify another cluster with -m "
-            "host:port, or run the job in this process with -t local",
+            hint=self._unreachable_hint(self.url),
         )
 
 
@@ -405,7 +412,7 @@ def _json_body(body: Any) -> tuple[bytes | None, Mapping[str, str]]:
     return json.dumps(body).encode(), {"Content-Type": "application/json"}
 
 
-def _error_from_response(method: str, path: str, response: Response, url: str) -> FlowyarnError:
+def error_from_response(method: str, path: str, response: Response, url: str) -> FlowyarnError:
     """Convert a response with status 400 or above into the corresponding error."""
     try:
         errors = [str(entry) for entry in json.loads(response.body)["errors"]]

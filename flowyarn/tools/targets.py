@@ -224,15 +224,24 @@ def resolve_job_id(client: RestClient, job_id: str) -> str:
     )
 
 
-def cluster_client(cluster: ClusterOptions, yarn: YarnOptions | None = None) -> RestClient:
+def cluster_client(
+    cluster: ClusterOptions, yarn: YarnOptions | None = None, *, read_only: bool = False
+) -> RestClient:
     """Return a REST client for the cluster of a command such as `flow list` or `flow cancel`.
+
+    Args:
+        cluster: The options that select the cluster.
+        yarn: The options that select the YARN application.
+        read_only: Whether YARN's web proxy may replace a direct connection. All requests except GET
+            then fail.
 
     Raises:
         ClusterError: If no cluster is specified and none is running on this machine.
     """
     target = find_target(cluster, yarn)
     if target.name in (YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION):
-        return _yarn_client(_session(target.configuration, cluster.properties).configuration)
+        values = _session(target.configuration, cluster.properties).configuration
+        return _yarn_client(values, read_only)
     if target.name == LOCAL:
         if cluster.target or cluster.executor:
             raise ConfigurationError(
@@ -260,7 +269,12 @@ def yarn_cluster(cluster: ClusterOptions, yarn: YarnOptions) -> YarnCluster | No
     return YarnCluster(values, values[_APPLICATION_ID])
 
 
-def _yarn_client(values: Mapping[str, str]) -> RestClient:
+def _yarn_client(values: Mapping[str, str], read_only: bool) -> RestClient:
+    from flowyarn.deployment.yarn.web_proxy import ProxiedRestClient
     from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
-    return YarnCluster(values, values[_APPLICATION_ID]).rest()
+    cluster = YarnCluster(values, values[_APPLICATION_ID])
+    client = cluster.read_only_rest() if read_only else cluster.rest()
+    if isinstance(client, ProxiedRestClient):
+        print_to_stderr(f"warning: {client.problem}; using YARN's web proxy")
+    return client

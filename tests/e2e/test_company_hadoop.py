@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 from company import JOB_SIZES, SIZES, Company, application_of, running_company, succeeded
+from firewalled_client import check_web_proxy, only_resource_managers
 from hadoop import wait_until
 
 pytestmark = pytest.mark.extended
@@ -47,6 +48,13 @@ def test_other_user_cannot_access_session(company: Company, session: str) -> Non
     assert bob.run("hdfs", "dfs", "-ls", "/user/alice/.flowyarn").returncode == 1
     assert bob.run("yarn", "application", "-kill", session).returncode != 0
     succeeded(company.alice.flow("list", "-yid", session))
+
+
+def test_client_behind_firewall_uses_the_web_proxy(company: Company, session: str) -> None:
+    check_web_proxy(company.alice, session)
+    bob = company.user("bob")
+    ran = bob.flow("logs", "-yid", session, environ=only_resource_managers(bob))
+    assert ran.returncode == 1 and not ran.stdout, ran.stderr
 
 
 def test_auth_to_local_rules_map_principal_to_user(company: Company, session: str) -> None:

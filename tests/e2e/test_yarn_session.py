@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 from deadline import DEADLINE_S
+from firewalled_client import check_web_proxy
 from hadoop import Hadoop, User, wait_until
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
@@ -123,6 +124,10 @@ def session(alice: User) -> Iterator[str]:
     assert "requesting 768 MiB instead of 640 MiB for a TaskManager with 2 slots" in ran.stderr
     yield application_id
     stop_session(alice, application_id)
+
+
+def test_client_behind_firewall_uses_the_web_proxy(alice: User, session: str) -> None:
+    check_web_proxy(alice, session)
 
 
 def test_session_has_requested_name_and_resources(alice: User, session: str) -> None:

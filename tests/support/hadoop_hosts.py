@@ -38,7 +38,10 @@ from services import SERVICES
 EXPIRY_S: Final = 15
 #: Ten JVMs may start at the same time on two busy cores.
 START_TIMEOUT_S: Final = 300
+#: The `yarn_site` of a cluster whose web proxy is not part of the ResourceManager.
+WEB_PROXY: Final = {"yarn.web-proxy.address": "webproxy:9099"}
 
+_WEB_PROXY_SERVER: Final = Master("org.apache.hadoop.yarn.server.webproxy.WebAppProxyServer", 128)
 _SYSTEM_PATH: Final = "/usr/sbin:/usr/bin:/sbin:/bin"
 _CAPACITY: Final = "yarn.scheduler.capacity"
 
@@ -162,6 +165,12 @@ class Yarn:
         if not sys.base_prefix.startswith("/usr"):
             hidden.append(Path(sys.base_prefix))
         _start(host, NODE_MANAGER, self.hdfs.conf_dir, hidden)
+
+    def start_web_proxy(self) -> None:
+        """Start the standalone proxy of a cluster that is configured with `WEB_PROXY`."""
+        host = self.network.add("webproxy")
+        _start(host, _WEB_PROXY_SERVER, self.hdfs.conf_dir)
+        _await_daemons([host], lambda: host.run("ss -Hltn sport = 9099").stdout)
 
     def get(self, path: str) -> Any:
         """Return a response of the ResourceManager's REST API, such as `apps`."""

@@ -427,6 +427,13 @@ def drop(sender: Host, *receivers: Host) -> Fault:
     return _filter((receiver, f"ip saddr {sender.address} drop") for receiver in receivers)
 
 
+def firewall(client: Host, *servers: Host, reject: bool = False) -> Fault:
+    """Drop the connection attempts of `client` at `servers`, or reject them with a TCP reset."""
+    verdict = "reject with tcp reset" if reject else "drop"
+    rule = f"ip saddr {client.address} tcp flags == syn {verdict}"
+    return _filter((server, rule) for server in servers)
+
+
 def lose_packets(host: Host, *others: Host, fraction: float) -> Fault:
     """Drop a random fraction of the packets between `host` and each of `others`."""
     rule = f"numgen random mod 1000 < {round(fraction * 1000)} drop"

@@ -13,6 +13,7 @@ Authorization for each route is defined in `access.py`.
 from __future__ import annotations
 
 import hmac
+from collections.abc import Mapping
 
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.responses import HTMLResponse
@@ -37,10 +38,16 @@ _HEADERS = {
 
 
 class SafeHeaders:
-    """ASGI middleware that adds browser security headers to every response."""
+    """ASGI middleware that adds browser security headers to every response.
 
-    def __init__(self, app: ASGIApp) -> None:
+    Args:
+        app: The application whose responses get the headers.
+        extra: Further headers to add.
+    """
+
+    def __init__(self, app: ASGIApp, extra: Mapping[str, str] = {}) -> None:
         self._app = app
+        self._headers = {**_HEADERS, **extra}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Call the application and add the security headers that its response lacks."""
@@ -48,7 +55,7 @@ class SafeHeaders:
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
-                for name, value in _HEADERS.items():
+                for name, value in self._headers.items():
                     headers.setdefault(name, value)
             await send(message)
 

@@ -295,7 +295,9 @@ def create_proxied_app(
     cluster = ClusterHandlers(job_manager, configuration, log_file, shut_down)
     specs = proxied_routes(jobs, cluster, OperationHandlers(job_manager))
     app = _application(specs, Authorizer(None, for_all=False), [], ("", "/v1"), WebUi())
-    return SafeHeaders(BehindPrefix(app, prefix=prefix, route=SKEIN_ROUTE))
+    # The epoch distinguishes these responses from the proxies' own pages, and from a successor's.
+    identity = {"X-Flow-Epoch": str(job_manager.epoch)}
+    return SafeHeaders(BehindPrefix(app, prefix=prefix, route=SKEIN_ROUTE), identity)
 
 
 def _modifies_job(route: RouteSpec) -> bool:

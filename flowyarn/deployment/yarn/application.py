@@ -56,5 +56,5 @@ def run_application(
                 program=program_spec,
             )
         )
-        address = cluster.address()
+        address = cluster.started_address()
         return cluster.application_id, address.proxy or address.rest

@@ -15,8 +15,9 @@ from flowyarn.deployment.archive_store import ArchiveStore
 from flowyarn.deployment.remote import submit_job
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.preparation import prepared
+from flowyarn.deployment.yarn.web_proxy import PortBlockedError, connection_failure, warn_about_port
 from flowyarn.deployment.yarn.yarn_job_client import YarnJobClient
-from flowyarn.errors import ConfigurationError, ProgramError
+from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError, ProgramError
 from flowyarn.hadoop.application_directory import JOB_FILE
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.job_records import JobRecords, choose_state, lost_jobs
@@ -27,10 +28,12 @@ from flowyarn_engine.graph.job_file import is_recorded, write_job
 
 if TYPE_CHECKING:
     from flowyarn.client.packaging.file_store import FileStore
+    from flowyarn.client.rest_client import RestClient
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.executor import Pipeline
     from flowyarn.deployment.yarn.resource_manager import ResourceManager
     from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+    from flowyarn.hadoop.application_directory import JobManagerAddress
     from flowyarn_engine.graph import BuiltJob
 
 
@@ -123,8 +126,9 @@ class YarnPerJobExecutor:
                 cluster = descriptor.deploy(payload)
         finally:
             preparation.close()
-        address = cluster.address()
-        client = YarnJobClient(cluster, cluster.rest_at(address), built.graph.job_id)
+        address = cluster.started_address()
+        rest = _per_job_rest(cluster, address, attached, built.graph.cancel_on_client_exit)
+        client = YarnJobClient(cluster, rest, built.graph.job_id)
         if built.graph.cancel_on_client_exit:
             client.start_heartbeats(heartbeat_interval_s(pipeline))
         # Register the job with the listener before printing its ID. The user may press Ctrl-C as
@@ -141,6 +145,39 @@ class YarnPerJobExecutor:
     def plan(self, pipeline: Pipeline) -> str:
         """Return the job's execution plan as JSON."""
         return build_stream_graph(pipeline).plan_json()
+
+
+def _per_job_rest(
+    cluster: YarnCluster, address: JobManagerAddress, attached: bool, needs_client: bool
+) -> RestClient:
+    """Return a client for a new per-job cluster, whose job is already running.
+
+    Args:
+        needs_client: Whether the job needs the client's heartbeats, as does a job that returns
+            records to the client.
+
+    Raises:
+        PortBlockedError: If the command cannot do without the port. The cluster is then killed.
+    """
+    direct = cluster.rest_at(address)  # a short job may end and delete the credentials
+    try:
+        return cluster.reconnect() if connection_failure(address.rest) else direct
+    except PortBlockedError as error:
+        if needs_client or (attached and not cluster.web_proxy.has_answered):
+            cluster.kill()
+            error.detail = (
+                f"{error.detail}\n{cluster.application_id} was killed, because the program cannot "
+                "continue without this connection"
+            )
+            raise
+        status = "is followed through YARN's web proxy" if attached else "keeps running"
+        warn_about_port(error, f"the job {status}")
+        return cluster.proxied_rest(address.rest, error.message)
+    except ClusterUnreachableError as error:
+        warn_about_port(error, "the job may still be running")
+        return direct  # the job client waits for a failover
+    except ClusterError:
+        return direct  # the job client reads the result of the ended application
 
 
 def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:

@@ -79,7 +79,7 @@ def scrape(configuration: Mapping[str, str]) -> str:
 
     def fetch(report: ApplicationReport) -> str | None:
         try:
-            rest = YarnCluster(values, report.application_id, hadoop=hadoop).rest()
+            rest = YarnCluster(values, report.application_id, hadoop=hadoop).read_only_rest()
             return rest.fetch("/metrics").body.decode()
         except FlowyarnError:
             return None

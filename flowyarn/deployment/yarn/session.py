@@ -12,8 +12,9 @@ from types import FrameType
 
 from flowyarn.deployment.program.interrupts import termination_signals
 from flowyarn.deployment.status_line import StatusLine
+from flowyarn.deployment.yarn.web_proxy import warn_about_port
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
-from flowyarn.errors import ClusterError, FlowyarnError
+from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
 from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.termination import detach_from_terminal
 
@@ -70,13 +71,13 @@ def stop_cluster(cluster: YarnCluster) -> None:
         cluster.stop()
         if _ended_within(cluster, STOP_TIMEOUT_S):
             return
-    except FlowyarnError:
+    except FlowyarnError as error:
         report = cluster.report()
         if report is None or report.ended:
             return
-    cluster.resource_manager.kill(cluster.application_id)
-    with contextlib.suppress(FlowyarnError):
-        cluster.remove_files()
+        if isinstance(error, ClusterUnreachableError):
+            warn_about_port(error, f"killing {cluster.application_id}")
+    cluster.kill()
 
 
 def _run_commands(cluster: YarnCluster) -> None:

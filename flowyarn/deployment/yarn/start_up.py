@@ -17,6 +17,7 @@ from flowyarn.deployment.yarn.startup_diagnosis import (
     reason,
     task_managers_reason,
 )
+from flowyarn.deployment.yarn.web_proxy import ProxiedRestClient, port_hint
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError, NoResourceError
 from flowyarn.hadoop.application_directory import JobManagerAddress
@@ -26,6 +27,7 @@ from flowyarn.hadoop.container_failures import (
     job_manager_failure,
 )
 from flowyarn.hadoop.queue_limits import queue_limits
+from flowyarn.system.standard_streams import print_to_stderr
 
 #: Interval for polling YARN during cluster startup, in seconds.
 POLL_S = 0.2
@@ -97,7 +99,14 @@ class StartUp:
         Raises:
             ClusterError: If the cluster has ended, or every TaskManager fails to start.
         """
-        rest = self._cluster.rest()
+        rest = self._cluster.read_only_rest()
+        if isinstance(rest, ProxiedRestClient):
+            rest.get("/overview")  # a session that cannot even be observed fails to start
+            self._line.clear()
+            print_to_stderr(
+                f"warning: {rest.problem}; this machine can inspect and stop the session through "
+                f"YARN's web proxy, but cannot submit jobs\nHint: {port_hint(rest.url)}"
+            )
         required = self._spec.minimum_task_managers
         while (registered := int((overview := rest.get("/overview"))["taskmanagers"])) < required:
             failure = overview.get("last-start-failure", "")

@@ -7,20 +7,29 @@ JVM nor skein.
 from __future__ import annotations
 
 import re
-import socket
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property, partial
-from urllib.parse import urlsplit
 
 from flowyarn.client.rest_client import RestClient, ServerVerification
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport, ResourceManager
+from flowyarn.deployment.yarn.web_proxy import (
+    PortBlockedError,
+    ProxiedRestClient,
+    WebProxy,
+    connection_failure,
+    describe_failure,
+    port_hint,
+    restart_or_port_hint,
+    warn_about_port,
+)
 from flowyarn.errors import (
     AuthenticationError,
     ClusterError,
+    ClusterUnreachableError,
     ConfigurationError,
     FlowyarnError,
     UsageError,
@@ -39,9 +48,8 @@ from flowyarn_engine.rpc.certificates import pinned_context
 
 #: The YARN tag of every flowyarn application.
 APPLICATION_TAG = "flowyarn"
-#: Timeout for a test connection to the JobManager, in seconds. If the connection fails, the client
-#: asks YARN whether the application has ended.
-_PROBE_S = 2.0
+#: Timeout for asking YARN's web proxy whether an unreachable JobManager is running, in seconds.
+_DIAGNOSIS_S = 4.0
 
 
 def check_application_id(text: str) -> str:
@@ -89,7 +97,9 @@ class YarnCluster:
         self.application_id = check_application_id(application_id)
         self.hadoop = hadoop or HadoopConfiguration.load(configuration=configuration)
         self.resource_manager = ResourceManager(self.hadoop)
+        self.web_proxy = WebProxy(self.hadoop, self.resource_manager, application_id)
         self._configuration = Configuration(configuration)
+        self._timeout_s = self._configuration.get(options.CLIENT_TIMEOUT).to_seconds()
 
     @property
     def base(self) -> str:
@@ -156,14 +166,22 @@ class YarnCluster:
         Raises:
             ClusterError: If the application has ended or its JobManager is not up.
         """
+        return self._locate()[0]
+
+    def started_address(self) -> JobManagerAddress:
+        """Return the address of a JobManager that has just started, without connecting to it."""
+        return self.directory.read_address() or self.address()
+
+    def _locate(self) -> tuple[JobManagerAddress, OSError | None]:
+        """Return the JobManager's address, and the error if it accepts no connection."""
         address = self.directory.read_address()
         if address is not None:
             # The stored address is stale if the application was killed. If the JobManager accepts
             # no connection, ask YARN, and raise if the application has ended. YARN is not asked
             # first, so that commands work while the ResourceManager is down.
-            if not _accepts_connections(address.rest):
+            if failure := connection_failure(address.rest):
                 self.running()
-            return address
+            return address, failure
         report = self.running()
         if report.user != self.hadoop.user:
             raise AuthenticationError(
@@ -181,14 +199,63 @@ class YarnCluster:
         """Return a client for the JobManager's REST API.
 
         Raises:
+            PortBlockedError: If the JobManager is running, but this machine cannot connect to it.
             ClusterError: If the application has ended or its JobManager is not up.
             AuthenticationError: If the cluster's token cannot be read.
         """
-        return self.rest_at(self.address())
+        address, failure = self._locate()
+        return self.rest_at(address) if failure is None else self.reconnect()
+
+    def read_only_rest(self) -> RestClient:
+        """Return a client for GET requests, which uses YARN's web proxy if it must.
+
+        Raises:
+            ClusterError: If the application has ended or its JobManager is not up.
+            AuthenticationError: If the cluster's token cannot be read.
+        """
+        address, failure = self._locate()
+        if failure is None:
+            return self.rest_at(address)
+        return self.proxied_rest(address.rest, describe_failure(address.rest, failure))
+
+    def proxied_rest(self, url: str, problem: str) -> ProxiedRestClient:
+        """Return a client that uses YARN's web proxy because of `problem` with `url`."""
+        return ProxiedRestClient(self.web_proxy, url, problem, self._timeout_s)
+
+    def reconnect(self) -> RestClient:
+        """After a failed connection, return a client if another succeeds, or raise as `rest` does.
+
+        A firewall and a failover look the same from this machine, so the proxy is asked. It reaches
+        a new JobManager before that JobManager has published its address, hence the epochs.
+        """
+        epoch, proxy_error = None, None
+        try:
+            epoch = self.web_proxy.epoch(_DIAGNOSIS_S)
+        except ClusterError as error:
+            proxy_error = error
+        address, failure = self._locate()
+        if failure is None:
+            return self.rest_at(address)
+        problem = describe_failure(address.rest, failure)
+        if epoch == address.epoch:
+            raise PortBlockedError(
+                problem,
+                detail="the JobManager is running, but YARN's web proxy serves only read-only "
+                "commands",
+                hint=port_hint(address.rest),
+            )
+        detail = proxy_error.message if proxy_error else "a new JobManager is starting"
+        # The ApplicationMaster has rejected the user, so its node is up. Without a firewall, that
+        # node would refuse the connection to a JobManager that has exited.
+        is_node_up = isinstance(proxy_error, AuthenticationError)
+        if is_node_up and not isinstance(failure, ConnectionRefusedError):
+            raise PortBlockedError(problem, detail=detail, hint=port_hint(address.rest))
+        raise ClusterUnreachableError(
+            problem, detail=detail, hint=restart_or_port_hint(address.rest)
+        )
 
     def rest_at(self, address: JobManagerAddress) -> RestClient:
         """Return a client for the JobManager's REST API at `address`."""
-        timeout_s = self._configuration.get(options.CLIENT_TIMEOUT).to_seconds()
         credentials = self.directory.read_credentials()
         if credentials is None:
             raise AuthenticationError(
@@ -197,10 +264,16 @@ class YarnCluster:
                 hint="run as the user who started the cluster",
             )
         token, authority = credentials
+        client = partial(
+            RestClient,
+            address.rest,
+            timeout_s=self._timeout_s,
+            unreachable_hint=restart_or_port_hint,
+        )
         if address.rest.startswith("http:"):  # the user has disabled TLS
-            return RestClient(address.rest, trusted_token=token, timeout_s=timeout_s)
+            return client(trusted_token=token)
         verification = ServerVerification(partial(pinned_context, authority), token)
-        return RestClient(address.rest, proofs=[verification], timeout_s=timeout_s)
+        return client(proofs=[verification])
 
     def result(self, job_id: str) -> JobResult | None:
         """Return a job's stored result, or None if there is none.
@@ -218,22 +291,30 @@ class YarnCluster:
         Raises:
             ClusterError: If the cluster is unreachable.
         """
-        self.rest().delete("/cluster")
+        try:
+            self.rest().delete("/cluster")
+        except ClusterUnreachableError as error:
+            if not self.web_proxy.has_answered:
+                raise
+            # The alternative is to kill the application, which YARN permits the same users to do.
+            warn_about_port(error, "stopping the cluster through YARN's web proxy")
+            self.web_proxy.request("PUT", "/cluster", self._timeout_s)
+
+    def kill(self) -> None:
+        """Kill the application, and delete its files if possible.
+
+        Raises:
+            ClusterError: If the application cannot be killed.
+        """
+        self.resource_manager.kill(self.application_id)
+        with suppress(FlowyarnError):
+            self.remove_files()
 
     def remove_files(self) -> None:
         """Delete the flowyarn and skein files that a killed application left on HDFS."""
         self.directory.remove()
         base = skein_directory(self.hadoop)
         ApplicationDirectory(filesystem(base), base, self.application_id).remove()
-
-
-def _accepts_connections(url: str) -> bool:
-    parts = urlsplit(url)
-    try:
-        socket.create_connection((parts.hostname or "", parts.port or 0), _PROBE_S).close()
-    except OSError:
-        return False
-    return True
 
 
 def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> bytes | None:

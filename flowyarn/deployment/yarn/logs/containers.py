@@ -23,7 +23,7 @@ from flowyarn.errors import ClusterError
 #: after a ResourceManager restart), application, attempt and container number.
 _ID = re.compile(r"container_(?:e(\d+)_)?\d+_\d+_(\d+)_(\d+)")
 #: The number of container IDs beyond the highest known ID to look up on the NodeManagers. The first
-#: refresh does this to find finished containers that the ResourceManager no longer lists.
+#: search does this to find finished containers that the ResourceManager no longer lists.
 _LOOKAHEAD: Final = 4
 #: Limits for looking up finished containers on the NodeManagers. `_CONCURRENT_REQUESTS` is the
 #: number of parallel requests, and `_SEARCHES_MAX` is the maximum number of requests for one batch
@@ -132,8 +132,8 @@ class Containers:
         """All containers found so far, sorted by attempt, epoch and number."""
         return sorted(self._containers_by_id.values(), key=lambda container: container.numbers)
 
-    def refresh(self) -> None:
-        """Update the containers from the ResourceManager and the nodes.
+    def ask_resource_manager(self) -> None:
+        """Update the running containers and the ApplicationMasters.
 
         Raises:
             ClusterError: If the ResourceManager does not respond.
@@ -152,6 +152,9 @@ class Containers:
                 self._add(member["containerId"], member.get("nodeHttpAddress"))
         for name, container in self._containers_by_id.items():
             self._containers_by_id[name] = replace(container, running=name in live)
+
+    def ask_nodes(self) -> None:
+        """Search the nodes for the finished containers that the ResourceManager omits."""
         missing = self._missing()
         if missing:
             self._search(missing)
@@ -195,7 +198,7 @@ class Containers:
     def _search(self, missing: list[str]) -> None:
         """Ask the NodeManagers for the `missing` container IDs and record the containers found.
 
-        During the first refresh, the search continues with the IDs after the highest container
+        The first search continues with the IDs after the highest container
         found.
         """
         nodes = [

@@ -3,6 +3,8 @@
 While the application runs, its logs are stored on the nodes. After it ends, the nodes upload the
 logs to HDFS and delete them locally. A file has the same bytes in both places, so a reader that
 follows it can continue at the same offset.
+
+If this machine cannot connect to the nodes, the JobManager serves the running processes' logs.
 """
 
 from __future__ import annotations
@@ -10,8 +12,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 from flowyarn.client.logs.rest_source import RestLogs
 from flowyarn.client.logs.source import LogFile, LogListing, LogProcess
@@ -24,13 +28,15 @@ from flowyarn.deployment.yarn.logs.aggregated import (
 )
 from flowyarn.deployment.yarn.logs.containers import Container, ContainerNames, Containers
 from flowyarn.deployment.yarn.logs.node_manager import (
+    TIMEOUT_S,
     ContainerUnknownError,
     NodeManager,
     RemoteFile,
 )
 from flowyarn.deployment.yarn.logs.yarn_command import logs_by_command
 from flowyarn.deployment.yarn.resource_manager import ENDED, ResourceManager
-from flowyarn.errors import ClusterError
+from flowyarn.deployment.yarn.web_proxy import ProxiedRestClient, WebProxy, connection_failure
+from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn.hadoop.container_failures import job_manager_failure
 from flowyarn.system.clock import SystemClock
 
@@ -59,7 +65,7 @@ class YarnLogs:
         report: A callback for messages that explain missing logs. Each message is reported once.
         process_filter: A predicate that selects the containers.
         rest: A function that returns a REST client for the application's JobManager. It is used if
-            YARN hides the application's details.
+            YARN hides the application's details, or if the nodes are unreachable.
     """
 
     def __init__(
@@ -73,6 +79,10 @@ class YarnLogs:
         self._hadoop = hadoop
         self._rest = rest
         self._rest_logs: RestLogs | None = None
+        self._uses_job_manager = False
+        #: Whether a node has listed a file. Until then, an unavailable node is an error.
+        self._has_listed = False
+        self._node_error: ClusterError | None = None
         self._application_id = application_id
         self._report_to = report
         self._process_filter = process_filter
@@ -103,7 +113,7 @@ class YarnLogs:
         if app is None:
             return self._list_unknown_application()
         state = str(app["state"])
-        if state in ENDED and self._rest_logs is not None:
+        if state in ENDED and self._uses_job_manager:
             self._report(f"{self._application_id} has ended; `flow logs` shows its last lines")
             return LogListing((), ended=True)
         if state in ENDED and _is_hidden(app):
@@ -113,13 +123,18 @@ class YarnLogs:
         if state in _WAITING:
             self._report(f"{self._application_id} is waiting to start")
             return LogListing((), ended=False)
-        if self._rest is not None and _is_hidden(app):
-            self._rest_logs = self._rest_logs or RestLogs(
-                self._rest(), self._report, self._process_filter
-            )
-            return self._rest_logs.poll()
-        self._containers.refresh()
-        return LogListing(self._on_nodes(), ended=False)
+        if self._rest is not None and (self._uses_job_manager or _is_hidden(app)):
+            return self._from_job_manager(self._rest)
+        self._containers.ask_resource_manager()
+        if not self._has_listed and (nodes := self._unreachable_nodes()):
+            return self._without_nodes(nodes)
+        self._containers.ask_nodes()
+        self._node_error = None
+        files = self._on_nodes()
+        self._has_listed = self._has_listed or bool(files)
+        if not self._has_listed and self._node_error is not None:
+            raise self._node_error
+        return LogListing(files, ended=False)
 
     def processes(self) -> list[LogProcess]:
         """Return the containers discovered so far, including those that the filter excludes."""
@@ -136,6 +151,51 @@ class YarnLogs:
         return None if response is None else response["app"]
 
     # ------------------------------------------------------------------------- running application
+
+    def _unreachable_nodes(self) -> list[str]:
+        """Return the URLs of some of the application's nodes if none accepts a connection."""
+        containers = reversed(self._containers.discovered)
+        urls = [*dict.fromkeys(self._hadoop.yarn_url(container.node) for container in containers)]
+        urls = urls[:_CONCURRENT_REQUESTS]
+        with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as pool:
+            return urls if all(pool.map(connection_failure, urls)) else []
+
+    def _without_nodes(self, urls: list[str]) -> LogListing:
+        """List the logs through the JobManager, because the nodes at `urls` are unreachable."""
+        addresses = ", ".join(sorted(urlsplit(url).netloc for url in urls))
+        problem = f"cannot connect to the NodeManagers at {addresses}"
+        owner_rest = self._rest
+
+        def rest() -> RestClient:
+            # Only the owner has the cluster's token, but the proxy may admit other users too.
+            with suppress(AuthenticationError):
+                if owner_rest is not None:
+                    return owner_rest()
+            proxy = WebProxy(self._hadoop, self._resource_manager, self._application_id)
+            proxy.epoch(TIMEOUT_S)
+            return ProxiedRestClient(proxy, urls[-1], problem, TIMEOUT_S)
+
+        try:
+            listing = self._from_job_manager(rest)
+        except ClusterError as error:
+            raise ClusterUnreachableError(
+                problem,
+                detail="\n".join(filter(None, (error.message, error.detail))),
+                hint="open the NodeManagers' web port (yarn.nodemanager.webapp.address) or the "
+                "JobManager's REST port (rest.bind-port) for this machine; YARN copies the logs "
+                "to HDFS when the application ends",
+            ) from error
+        self._rest = rest
+        self._report(f"{problem}; showing only the .log and .out files of running processes")
+        return listing
+
+    def _from_job_manager(self, rest: Callable[[], RestClient]) -> LogListing:
+        logs = self._rest_logs or RestLogs(rest(), self._report, self._process_filter)
+        listing = logs.poll()
+        self._uses_job_manager = True
+        # The application is running, so a JobManager that has ended gets a successor.
+        self._rest_logs = None if listing.ended else logs
+        return LogListing(listing.files, ended=False)
 
     def _on_nodes(self) -> list[LogFile]:
         containers = [
@@ -156,6 +216,7 @@ class YarnLogs:
         except ContainerUnknownError:
             return []  # the container has not started yet, or its node has already deleted it
         except ClusterError as error:
+            self._node_error = error
             self._report(f"{error.message}: {error.detail}" if error.detail else error.message)
             return []
         complete = self._is_over(container)

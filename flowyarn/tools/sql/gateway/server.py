@@ -50,7 +50,7 @@ def _cluster(values: Mapping[str, str]) -> RestClient:
     if values.get("execution.target") == "yarn-session":
         from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
-        return YarnCluster(values, values[options.YARN_APPLICATION_ID.key]).rest()
+        return YarnCluster(values, values[options.YARN_APPLICATION_ID.key]).read_only_rest()
     return connect(values)
 
 

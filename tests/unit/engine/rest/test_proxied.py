@@ -67,6 +67,11 @@ def test_paths_without_the_proxy_prefix_return_404(path: str) -> None:
     assert (answer.status_code, answer.json()) == (404, {"errors": ["Not found."]})
 
 
+def test_proxied_responses_identify_the_job_manager() -> None:
+    responses = Server().ask(("GET", f"/{PREFIX}/config"), ("GET", f"/{PREFIX}/nothing"))
+    assert [response.headers["X-Flow-Epoch"] for response in responses] == ["e1", "e1"]
+
+
 def test_web_ui_and_api_are_served_under_prefix() -> None:
     page, jobs, doubled, v1 = Server().ask(
         ("GET", f"/{PREFIX}/"),

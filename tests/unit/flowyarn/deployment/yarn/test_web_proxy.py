@@ -1,0 +1,230 @@
+"""Tests of a client that cannot connect to the JobManager, with a scripted web proxy."""
+
+from __future__ import annotations
+
+import json
+import socket
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+import pytest
+
+from flowyarn.deployment.yarn import web_proxy
+from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
+from flowyarn.deployment.yarn.logs.source import YarnLogs
+from flowyarn.deployment.yarn.web_proxy import PortBlockedError
+from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+from flowyarn.errors import ClusterError, ClusterUnreachableError, JobNotFoundError
+from flowyarn.hadoop.application_directory import JobManagerAddress
+
+ID = "application_1_0001"
+TOKEN = "0123456789abcdef"
+RUNNING = {"id": ID, "state": "RUNNING", "user": "me", "startedTime": 1}
+REFUSING = "127.0.0.1:1"
+ADDRESS = JobManagerAddress(
+    application_id=ID, attempt=1, epoch="e1", mode="session", rest=f"http://{REFUSING}", rpc="h:1"
+)
+PAGE = f"/proxy/{ID}/pages/flow"
+
+Answer = tuple[int, dict[str, str]]
+JOB_MANAGER: Answer = (200, {"X-Flow-Epoch": "e1"})
+
+
+class Proxy:
+    """A server whose `answer` maps the text of a request to a status and headers."""
+
+    def __init__(self) -> None:
+        self.answer: Callable[[str], Answer] = lambda _: JOB_MANAGER
+        self.requests: list[str] = []
+        proxy = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+                proxy.requests.append(f"{self.requestline}\n{self.headers}{body.decode()}")
+                status, headers = proxy.answer(proxy.requests[-1])
+                self.send_response(status)
+                for name, value in headers.items():
+                    self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(json.dumps({"jobs": [], "taskmanagers": []}).encode())
+
+            do_PUT = do_POST = do_PATCH = do_GET
+
+            def log_message(self, *args: object) -> None:
+                pass
+
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.address = f"127.0.0.1:{self.server.server_port}"
+
+
+@pytest.fixture
+def proxy() -> Iterator[Proxy]:
+    proxy = Proxy()
+    thread = threading.Thread(target=proxy.server.serve_forever, args=(0.01,))
+    thread.start()
+    yield proxy
+    proxy.server.shutdown()
+    thread.join()
+    proxy.server.server_close()
+
+
+@pytest.fixture
+def cluster(yarn: Any, hadoop: HadoopConfiguration, proxy: Proxy) -> YarnCluster:
+    yarn.answers[f"/apps/{ID}"] = {"app": RUNNING}
+    values = {**hadoop.values, "yarn.web-proxy.address": proxy.address}
+    cluster = YarnCluster({}, ID, hadoop=replace(hadoop, values=values))
+    cluster.directory.create()
+    cluster.directory.write_credentials(TOKEN, b"")
+    cluster.directory.write_address(ADDRESS)
+    return cluster
+
+
+@contextmanager
+def dropping_port() -> Iterator[str]:
+    """Yield an address at which the kernel drops connections, because the backlog is full."""
+    with ExitStack() as stack:
+        server = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=0))
+        stack.enter_context(socket.create_connection(server.getsockname()))
+        yield f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def test_proxy_gets_no_token_and_no_modifying_request(cluster: YarnCluster, proxy: Proxy) -> None:
+    rest = cluster.read_only_rest()
+    assert rest.get("/jobs/overview")["jobs"] == []
+    assert rest.web_address() == f"http://{proxy.address}{PAGE}/"
+    for request in (lambda: rest.patch("/jobs/1"), lambda: rest.submit(b"", {})):
+        with pytest.raises(ClusterError, match="open TCP port 1 of 127.0.0.1"):
+            request()
+    assert all(request.startswith(f"GET {PAGE}/v1/") for request in proxy.requests)
+    cluster.stop()
+    assert proxy.requests[-1].startswith(f"PUT {PAGE}/v1/cluster?")
+    assert not any(TOKEN in request or "Authorization" in request for request in proxy.requests)
+
+
+def test_slow_job_manager_is_not_replaced_by_the_proxy(cluster: YarnCluster, proxy: Proxy) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        cluster.directory.write_address(replace(ADDRESS, rest=url))
+        assert cluster.rest().is_direct and cluster.read_only_rest().is_direct
+    assert not proxy.requests
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_dropped", "is_blocked"),
+    [
+        (JOB_MANAGER, False, True),
+        (JOB_MANAGER, True, True),
+        ((200, {"X-Flow-Epoch": "successor"}), False, False),
+        ((502, {}), False, False),  # skein's server cannot reach the JobManager
+        ((500, {}), True, False),  # the proxy cannot reach the node
+        ((403, {}), True, True),
+        ((403, {}), False, False),
+    ],
+)
+def test_firewall_is_distinguished_from_a_failover(
+    cluster: YarnCluster,
+    proxy: Proxy,
+    monkeypatch: pytest.MonkeyPatch,
+    answer: Answer,
+    is_dropped: bool,
+    is_blocked: bool,
+) -> None:
+    monkeypatch.setattr(web_proxy, "PROBE_S", 0.05)
+    proxy.answer = lambda _: answer
+    with dropping_port() as dropping:
+        address = dropping if is_dropped else REFUSING
+        cluster.directory.write_address(replace(ADDRESS, rest=f"http://{address}"))
+        with pytest.raises(ClusterUnreachableError, match="rest.bind-port") as raised:
+            cluster.rest()
+    assert address in raised.value.message
+    assert isinstance(raised.value, PortBlockedError) == is_blocked
+    assert ("restarting" in str(raised.value)) != is_blocked
+
+
+def test_successor_that_appears_during_the_diagnosis_is_used(
+    cluster: YarnCluster, proxy: Proxy
+) -> None:
+    successor = replace(ADDRESS, epoch="e2", rest=f"http://{proxy.address}")
+
+    def fail_over(_: str) -> Answer:
+        cluster.directory.write_address(successor)
+        return 200, {"X-Flow-Epoch": "e2"}
+
+    proxy.answer = fail_over
+    assert cluster.rest().url == successor.rest
+
+
+def test_pages_of_the_proxy_are_not_taken_for_responses(cluster: YarnCluster, proxy: Proxy) -> None:
+    rest = cluster.read_only_rest()
+    for answer in ((404, {}), (200, {}), (302, {"Location": f"http://{proxy.address}/other"})):
+        proxy.answer = lambda _, answer=answer: answer  # type: ignore[misc]
+        with pytest.raises(ClusterUnreachableError, match=f"HTTP status {answer[0]}"):
+            rest.get("/jobs/1")
+    assert not any("/other" in request for request in proxy.requests)
+    proxy.answer = lambda _: (404, JOB_MANAGER[1])
+    with pytest.raises(JobNotFoundError):
+        rest.get("/jobs/1")
+
+
+def test_warning_page_for_other_users_is_confirmed(cluster: YarnCluster, proxy: Proxy) -> None:
+    cookie = f"checked_{ID}=false"
+    proxy.answer = lambda request: (
+        JOB_MANAGER
+        if cookie in request and "proxyapproved=true" in request
+        else (200, {"Set-Cookie": cookie})
+    )
+    assert cluster.read_only_rest().get("/jobs/overview")["jobs"] == []
+
+
+def test_proxy_is_found_through_the_tracking_url(
+    cluster: YarnCluster, hadoop: HadoopConfiguration, yarn: Any, proxy: Proxy
+) -> None:
+    """The client's yarn-site.xml does not mention the standalone proxy."""
+    tracking_url = f"http://{proxy.address}/proxy/{ID}/"
+    yarn.answers[f"/apps/{ID}"] = {"app": {**RUNNING, "trackingUrl": tracking_url}}
+    assert YarnCluster({}, ID, hadoop=hadoop).read_only_rest().get("/jobs")["jobs"] == []
+
+
+def test_blocked_proxy_is_named_without_waiting_for_a_response(
+    cluster: YarnCluster, hadoop: HadoopConfiguration, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(web_proxy, "PROBE_S", 0.05)
+    with dropping_port() as address:
+        hadoop = replace(hadoop, values={**hadoop.values, "yarn.web-proxy.address": address})
+        with pytest.raises(ClusterError, match=f"cannot connect to YARN's web proxy at {address}"):
+            YarnCluster({}, ID, hadoop=hadoop).read_only_rest().get("/jobs")
+
+
+def logs_on_node(cluster: YarnCluster, yarn: Any, node: str) -> YarnLogs:
+    attempt = {
+        "appAttemptId": "a1",
+        "containerId": "container_1_0001_01_000001",
+        "nodeHttpAddress": node,
+    }
+    yarn.answers[f"/apps/{ID}/appattempts"] = {"appAttempts": {"appAttempt": [attempt]}}
+    yarn.answers["/nodes"] = {}
+    return YarnLogs(cluster.hadoop, ID, print, rest=cluster.read_only_rest)
+
+
+def test_logs_come_from_the_job_manager_if_nodes_are_unreachable(
+    cluster: YarnCluster, yarn: Any, proxy: Proxy
+) -> None:
+    files = logs_on_node(cluster, yarn, REFUSING).poll().files
+    assert [file.name for file in files] == ["jobmanager.log", "jobmanager.out"]
+    proxy.answer = lambda _: (403, {})
+    with pytest.raises(ClusterError, match=f"NodeManagers at {REFUSING}") as raised:
+        logs_on_node(cluster, yarn, REFUSING).poll()
+    assert "does not admit me" in str(raised.value)
+
+
+def test_logs_fail_if_the_only_node_rejects_the_user(
+    cluster: YarnCluster, yarn: Any, proxy: Proxy
+) -> None:
+    proxy.answer = lambda _: (403, {})
+    with pytest.raises(ClusterError, match="does not allow me to read the logs"):
+        logs_on_node(cluster, yarn, proxy.address).poll()

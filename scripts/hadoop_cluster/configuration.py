@@ -15,6 +15,7 @@ from xml.sax.saxutils import escape
 from hadoop_cluster import pairs, secured, stock, web
 from hadoop_cluster.home import Home, Settings, node_host
 from hadoop_cluster.kerberos import Realm
+from hadoop_cluster.masters import RESOURCE_MANAGERS
 from hadoop_cluster.web import Authority
 
 # Nodes offer more memory and vcores than this machine has, because test containers are idle.
@@ -68,12 +69,21 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
     write_directory(home.configuration, {**common, "yarn-site.xml": yarn})
     if settings.ha:
         (home.configuration / "zoo.cfg").write_text(pairs.zookeeper(home, settings))
+        # The web proxy reads the files again, so it would miss an ID on the command line.
+        for name, member in RESOURCE_MANAGERS.items():
+            values = {**yarn, "yarn.resourcemanager.ha.id": member}
+            write_directory(master_configuration(home, name), {**common, "yarn-site.xml": values})
     for node in range(settings.nodes):
         own = _node(home, settings, node)
         values = {**yarn, **(stock.without_tuning(own) if settings.stock else own), **properties}
         if settings.https:
             values = web.with_https_addresses(values)
         write_directory(node_configuration(home, node), {**common, "yarn-site.xml": values})
+
+
+def master_configuration(home: Home, name: str) -> Path:
+    """Return the configuration directory of one ResourceManager of a pair."""
+    return home.path / f"conf-{name}"
 
 
 def node_configuration(home: Home, node: int) -> Path:

@@ -17,7 +17,7 @@ from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
 from hadoop_cluster.isolation import View, isolation_error
 from hadoop_cluster.kerberos import USER, Realm
-from hadoop_cluster.masters import NODE_MANAGER, Master, masters
+from hadoop_cluster.masters import NODE_MANAGER, RESOURCE_MANAGERS, Master, masters
 from hadoop_cluster.old_node import OldNode
 from hadoop_cluster.web import Authority
 
@@ -138,6 +138,8 @@ class Launcher:
         # Simulate a separate machine by not inheriting the caller's environment.
         java = self._java if node is None else self._node_java
         environ = {"PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "JAVA_HOME": str(java)}
+        if self._settings.ha and name in RESOURCE_MANAGERS:
+            directory = configuration.master_configuration(home, name)
         if node is not None:
             directory = configuration.node_configuration(home, node)
             for part in ("local", "logs", "tmp"):

@@ -66,8 +66,5 @@ def masters(settings: Settings, directory: Path) -> dict[str, Master]:
             for name, member in NAME_NODES.items()
         },
         "datanode": DATA_NODE,
-        **{
-            name: replace(RESOURCE_MANAGER, arguments=(f"-Dyarn.resourcemanager.ha.id={member}",))
-            for name, member in RESOURCE_MANAGERS.items()
-        },
+        **dict.fromkeys(RESOURCE_MANAGERS, RESOURCE_MANAGER),
     }

@@ -118,8 +118,8 @@ def test_session_starts_containers_from_its_archives_after_a_new_publication(
         (publisher.work / name).write_text(text)
     with session(colleague, option):
         environ = {"PYTHONPATH": str(publisher.work / "hook")}
-        again = publisher.flow("publish-env", directory, environ=environ)
-        assert succeeded(again).startswith("Published")
+        publication = publisher.flow("publish-env", directory, environ=environ)
+        assert succeeded(publication).startswith("Published")
         assert listing(hadoop, directory).items() > before.items()
         old_sources = succeeded(colleague.flow("run", "job.py")).rpartition("found ")[2]
     [old_name] = re.findall(r"flowyarn-\w{64}\.tar\.gz", old_sources)
@@ -143,8 +143,8 @@ def test_directory_with_a_private_ancestor_is_cached_per_user(
     denied = colleague.flow(*command)
     assert denied.returncode == 1 and "HDFS denies access to" in denied.stderr, denied.stderr
 
-    again = publisher.flow("publish-env", directory)
-    assert succeeded(again).startswith("The environment is already published")
-    assert f"{parent} exclude other users" in again.stderr
+    publication = publisher.flow("publish-env", directory)
+    assert succeeded(publication).startswith("The environment is already published")
+    assert f"{parent} exclude other users" in publication.stderr
     hadoop.filesystem.client.set_owner(parent, colleague.name)
     assert re.search(PRIVATE_CACHE, succeeded(colleague.flow(*command)))

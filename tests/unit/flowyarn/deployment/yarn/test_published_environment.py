@@ -222,9 +222,10 @@ def test_client_with_another_version_is_rejected(team: Team, name: str) -> None:
     team.edit(versions={name: "0.0.7"})
     with pytest.raises(ConfigurationError, match="other versions than this client") as raised:
         team.find()
-    own = "{}.{}".format(*sys.version_info) if name == "Python" else metadata.version(name)
+    version = "{}.{}".format(*sys.version_info) if name == "Python" else metadata.version(name)
     assert (
-        raised.value.detail == f"local://{team.directory} has {name} 0.0.7 (this client has {own})"
+        raised.value.detail
+        == f"local://{team.directory} has {name} 0.0.7 (this client has {version})"
     )
     team.publish("/apps/new")
     assert all("/apps/new/" in url for url in team.use("/apps/env;/apps/new").urls)
@@ -331,6 +332,6 @@ def test_macos_client_submits_published_files_without_uploads_or_leases(
     monkeypatch.setattr(platform, "machine", lambda: "arm64")
     with YarnClusterDescriptor({KEY: "/apps/env"}) as descriptor, pytest.raises(KeyboardInterrupt):
         descriptor.deploy(Payload(mode="session"))
-    own = team.root / "user/me/.flowyarn"
-    assert own.stat().st_mode & 0o777 == 0o700 and not list((own / "envs").iterdir())
+    staging = team.root / "user/me/.flowyarn"
+    assert staging.stat().st_mode & 0o777 == 0o700 and not list((staging / "envs").iterdir())
     assert team.files() == before

@@ -92,7 +92,7 @@ def test_python_uses_the_clients_glibc_and_the_nodes_programs_use_their_own(
 
 
 def test_native_libraries_and_name_lookups_work(session: Session) -> None:
-    found = session.evaluate(
+    values = session.evaluate(
         """[
         duckdb.sql("SELECT sum(range) FROM range(10)").fetchall()[0][0],
         float(numpy.linalg.det(2 * numpy.eye(3)).round()),
@@ -104,7 +104,7 @@ def test_native_libraries_and_name_lookups_work(session: Session) -> None:
         sys.getfilesystemencoding(),
         ]"""
     )
-    assert found == [45, 8.0, 9, True, "root", "127.0.0.1", "d6d0", "utf-8"]
+    assert values == [45, 8.0, 9, True, "root", "127.0.0.1", "d6d0", "utf-8"]
 
 
 def test_interpreter_of_pyexec_also_uses_the_clients_glibc(session: Session) -> None:

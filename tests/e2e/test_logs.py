@@ -12,7 +12,6 @@ import re
 import signal
 import subprocess
 import threading
-from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
@@ -20,6 +19,7 @@ import psutil
 import pytest
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
+from yarn_logs import by_file, of_flow, yarn_logs
 
 #: A job that rapidly prints and logs numbers until it is canceled, is killed, or reaches a limit.
 COUNT = """
@@ -44,8 +44,6 @@ env = StreamExecutionEnvironment.get_execution_environment()
 env.from_sequence(1, int(COUNT)).map(Count()).filter(lambda n: False).print()
 env.execute(NAME)
 """
-
-Lines = dict[tuple[str, str], list[str]]
 
 
 class Session:
@@ -132,32 +130,6 @@ def following(session: Session, *arguments: object) -> Iterator[Follower]:
         yield follower
     finally:
         follower.close()
-
-
-def by_file(lines: list[dict[str, Any]]) -> Lines:
-    files: Lines = defaultdict(list)
-    for line in lines:
-        files[line["container"], line["file"]].append(line["line"])
-    return files
-
-
-def yarn_logs(user: User, application_id: str) -> Lines:
-    """Return the output of `yarn logs`, grouped by container and file."""
-    done = user.run("yarn", "logs", "-applicationId", application_id)
-    assert done.returncode == 0, done.stderr
-    files: Lines = {}
-    pattern = r"Container: (\S+) on .*?\nLogType:(\S+)\n.*?LogContents:\n(.*?)\nEnd of LogType:"
-    for container, name, text in re.findall(pattern, done.stdout, re.DOTALL):
-        if lines := text.removesuffix("\n").split("\n") if text else []:
-            files[container, name] = lines
-    return files
-
-
-OF_YARN = ("launch_container.sh", "directory.info", "prelaunch.out", "prelaunch.err")
-
-
-def of_flow(lines: Lines) -> Lines:
-    return {key: texts for key, texts in lines.items() if key[1] not in OF_YARN}
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import psutil
-from company import application_of, succeeded
+from company import JOB_SIZES, application_of, succeeded
 from hadoop import User, wait_until
 
 #: The word that identifies each process in its command line.
@@ -52,10 +52,16 @@ class Ledger:
     Args:
         user: The user who runs the job.
         command: The `flow` command that starts its cluster.
+        sizes: The flags that size the containers.
     """
 
-    def __init__(self, user: User, command: Sequence[str] = ("run", "-d", "-m", "yarn-cluster")):
-        self._user, self._command = user, command
+    def __init__(
+        self,
+        user: User,
+        command: Sequence[str] = ("run", "-d", "-m", "yarn-cluster"),
+        sizes: Sequence[str] = JOB_SIZES,
+    ):
+        self._user, self._command, self._sizes = user, command, sizes
         self._files = user.hadoop.filesystem
         self._directory = user.new_url()
         self._count = 0
@@ -68,8 +74,8 @@ class Ledger:
 
     def run(self, *options: str, code: int = 0) -> subprocess.CompletedProcess[str]:
         """Start the job in a new application."""
-        sizes = ("-yjm", 768, "-ytm", 512)
-        result = self._user.flow(*self._command, *sizes, *options, "ledger.py", *self.arguments)
+        flags = (*self._sizes, *options)
+        result = self._user.flow(*self._command, *flags, "ledger.py", *self.arguments)
         assert result.returncode == code, result.stdout + result.stderr
         if code == 0:
             self.application_id = application_of(result.stdout)

@@ -74,8 +74,10 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
             values = {**yarn, "yarn.resourcemanager.ha.id": member}
             write_directory(master_configuration(home, name), {**common, "yarn-site.xml": values})
     for node in range(settings.nodes):
-        own = _node(home, settings, node)
-        values = {**yarn, **(stock.without_tuning(own) if settings.stock else own), **properties}
+        node_values = _node(home, settings, node)
+        if settings.stock:
+            node_values = stock.without_tuning(node_values)
+        values = {**yarn, **node_values, **properties}
         if settings.https:
             values = web.with_https_addresses(values)
         write_directory(node_configuration(home, node), {**common, "yarn-site.xml": values})

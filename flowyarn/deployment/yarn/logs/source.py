@@ -258,7 +258,8 @@ class YarnLogs:
         collected = self._from_hdfs(str(app["user"]), done)
         aggregated_ids = {file.process.id for file in collected}
         if status == "DISABLED":  # the nodes retain the logs for some hours
-            self._containers.refresh()
+            self._containers.ask_resource_manager()
+            self._containers.ask_nodes()
         node_files = [] if not self._containers.discovered else self._on_nodes()
         files = [
             *collected,

@@ -169,7 +169,7 @@ class ResourceManager:
     def attempt_diagnostics(self, application_id: str, number: int) -> str:
         """Return the diagnostics of an application attempt, or "" if they are unavailable.
 
-        YARN's REST API omits them, so they are read from the ResourceManager's web page.
+        YARN's REST API omits them, so they are read from the ResourceManager's web UI.
         """
         attempt_id = f"{application_id.replace('application', 'appattempt')}_{number:06d}"
         url = f"{self.url}/cluster/appattempt/{attempt_id}?{self._user_query}"

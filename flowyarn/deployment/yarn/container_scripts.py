@@ -23,6 +23,9 @@ PROFILE_FILE: Final = ".flowyarn-master.sh"
 CLASS_PATH_VARIABLE: Final = "FLOW_HADOOP_CLASSPATH"
 
 _FAILED_FILE: Final = ".jobmanager-failed"
+#: `-put` reads a file, because with standard input it would recreate the deleted directory of an
+#: application that has just ended.
+_REPORT_FILE: Final = "failed-start.txt"
 _READY_FILE: Final = ".taskmanager-ready"
 
 # YARN retains 4,096 bytes of standard error, so stack frames of Java are dropped here.
@@ -125,10 +128,10 @@ FLOW_READY_FILE="$PWD/{_READY_FILE}" {command}
 code=$?
 if [ "$code" -ne 0 ] && [ ! -e {_READY_FILE} ]; then
     unset JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS
-    {{ flow_logs taskmanager.err; flow_check_node; echo "exit code $code"; }} |
-        MALLOC_ARENA_MAX=1 timeout {_UPLOAD_TIMEOUT_S} "${{JAVA_HOME:+$JAVA_HOME/bin/}}java" \\
-            {_JAVA_OPTIONS} -cp "${CLASS_PATH_VARIABLE}" \\
-            org.apache.hadoop.fs.FsShell -put - {report_url} >/dev/null 2>&1
+    {{ flow_logs taskmanager.err; flow_check_node; echo "exit code $code"; }} >{_REPORT_FILE}
+    MALLOC_ARENA_MAX=1 timeout {_UPLOAD_TIMEOUT_S} "${{JAVA_HOME:+$JAVA_HOME/bin/}}java" \\
+        {_JAVA_OPTIONS} -cp "${CLASS_PATH_VARIABLE}" \\
+        org.apache.hadoop.fs.FsShell -put {_REPORT_FILE} {report_url} >/dev/null 2>&1
 fi
 exit "$code"
 """

@@ -118,7 +118,7 @@ def task_manager_report(directory: Path, command: str, *prefix: str) -> str | No
     """Return the report that the script passes to Hadoop's `-put`, or None."""
     java = directory / "jdk" / "bin" / "java"
     java.parent.mkdir(parents=True)
-    executable(java, b'#!/bin/bash\ncat >"${@: -1}"\n')
+    executable(java, b'#!/bin/bash\ncp "${@: -2}"\n')
     (directory / "app").mkdir()
     environ = {
         "JAVA_HOME": str(directory / "jdk"),

@@ -14,7 +14,10 @@ import socket
 import struct
 import sys
 from contextlib import suppress
-from typing import Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+if TYPE_CHECKING:
+    from flowyarn.system.native_sockets import NativeSocket
 
 #: The longest interval between two probes or retransmissions, in seconds. It bounds the time until
 #: data flows again after an outage.
@@ -78,12 +81,8 @@ class ProbedSocket(Protocol):
         """Return the value of a socket option."""
         ...
 
-    def setsockopt(self, level: int, name: int, value: int, /) -> None:
-        """Set an integer socket option."""
-        ...
 
-
-def enable_probes(sock: ProbedSocket, timeout_s: float) -> None:
+def enable_probes(sock: socket.socket | NativeSocket, timeout_s: float) -> None:
     """Make the kernel probe an idle connection often enough to detect a loss in `timeout_s`."""
     # Shorter intervals are not better. While a host has no route, Linux drops a connection after 15
     # probes, whatever the timeout.

@@ -361,6 +361,7 @@ def file_class() -> type[Any]:
 
     class File(skein.File):  # type: ignore[misc]
         def to_protobuf(self) -> Any:
+            """Return the message for skein's driver."""
             message, url = super().to_protobuf(), urlsplit(self.source)
             if url.port is None:
                 message.source.host = url.netloc

@@ -79,12 +79,15 @@ def glibc_members(binaries: Iterable[Path]) -> Iterator[Member]:
     runner = _RUNNER.format(loader=LOADER, preload=preload)
     yield Member(f"{DIRECTORY}/{RUNNER}", runner.encode, executable=True)
     for name, path in files.items():
-        yield Member(name, partial(_without_gconv, Path(path)), executable=True)
+        yield Member(name, partial(_isolated, Path(path)), executable=True)
 
 
-def _without_gconv(path: Path) -> bytes:
-    """Return a library that does not find the node's character set modules, which would crash it.
+def _isolated(path: Path) -> bytes:
+    """Return a library that finds neither the node's character set modules nor its locale archive.
 
-    Python does not need these modules, because it has its own codecs.
+    The modules would crash the library. Every Python process would map the whole archive, which has
+    100 MiB on RHEL 7 and counts toward YARN's virtual memory limit. Python needs neither, because
+    it has its own codecs and uses UTF-8 without a locale.
     """
-    return _GCONV.sub(rb"\1.none", path.read_bytes())
+    library = _GCONV.sub(rb"\1.none", path.read_bytes())
+    return library.replace(b"/locale-archive\0", b"/no-such-locale\0")

@@ -44,7 +44,7 @@ _ARCHIVES_MAX: Final = 4
 _SOURCES_LEVEL: Final = 6
 #: The version of the archive format, which is part of every cache key. Increment it when the
 #: content or format of the archives changes, to invalidate cached archives.
-_FORMAT: Final = "4"
+_FORMAT: Final = "5"
 
 
 @dataclass(frozen=True)

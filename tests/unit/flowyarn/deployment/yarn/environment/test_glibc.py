@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -76,3 +77,18 @@ def test_shipped_glibc_does_not_load_the_character_set_modules_of_the_node(conta
         pytest.skip("needs glibc's module for GBK")
     runner = container / "env/glibc/run"
     assert subprocess.check_output([runner, INTERPRETER, "-c", probe], text=True) == "False\n"
+
+
+def test_shipped_glibc_does_not_map_the_locale_archive_of_the_node(container: Path) -> None:
+    mount = "mount -t tmpfs none /usr/lib/locale && truncate -s 100M /usr/lib/locale/locale-archive"
+    node = ["unshare", "--map-root-user", "--mount", "sh", "-c", f'{mount} && exec "$@"', "sh"]
+    if not shutil.which("unshare") or subprocess.run([*node, "true"], check=False).returncode:
+        pytest.skip("needs mount namespaces")
+    probe = "import sys; print('/locale-archive' in open('/proc/self/maps').read(), '\\xe4')"
+    environ = {"PATH": os.defpath, "LANG": "en_US.UTF-8"}
+
+    def output(*runner: Path) -> bytes:
+        return subprocess.check_output([*node, *runner, INTERPRETER, "-c", probe], env=environ)
+
+    assert output() == "True \xe4\n".encode()
+    assert output(container / "env/glibc/run") == "False \xe4\n".encode()

@@ -49,9 +49,11 @@ minor=${{version#glibc 2.}}
 [ "${{minor%%.*}}" -ge {minor} ] 2>/dev/null && exec "${{self%/*}}/python" "$@"
 __PYVENV_LAUNCHER__=$self exec "${{self%/*}}/../{runner}" "${{self%/*}}/python" "$@"
 """
+# With --library-path, the loader ignores LD_LIBRARY_PATH.
 _RUNNER: Final = """\
 #!/bin/sh
-exec "${{0%/*}}/{loader}" --library-path "${{0%/*}}:${{0%/*}}/../lib"{preload} "$@"
+exec "${{0%/*}}/{loader}"{preload} \\
+    --library-path "${{0%/*}}:${{0%/*}}/../lib${{LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}}" "$@"
 """
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from flowyarn.deployment.yarn.environment.glibc import LAUNCHER, glibc_members
+from flowyarn.deployment.yarn.environment.glibc import LAUNCHER, glibc_files, glibc_members
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 
@@ -92,3 +92,13 @@ def test_shipped_glibc_does_not_map_the_locale_archive_of_the_node(container: Pa
 
     assert output() == "True \xe4\n".encode()
     assert output(container / "env/glibc/run") == "False \xe4\n".encode()
+
+
+def test_shipped_glibc_searches_the_users_library_path(container: Path, tmp_path: Path) -> None:
+    shutil.copy(container / "env/glibc/libanl.so.1", tmp_path / "libmine.so")
+    # The user's directory may also have the node's glibc, which must not be loaded.
+    (tmp_path / "libc.so.6").write_bytes(Path(glibc_files()["glibc/libc.so.6"]).read_bytes())
+    probe = "import ctypes; ctypes.CDLL('libmine.so'); print(open('/proc/self/maps').read())"
+    command = [container / "env/glibc/run", INTERPRETER, "-c", probe]
+    maps = subprocess.check_output(command, env={"LD_LIBRARY_PATH": str(tmp_path)}, text=True)
+    assert f"{tmp_path}/libmine.so" in maps and f"{tmp_path}/libc.so.6" not in maps

@@ -28,14 +28,22 @@ def shipped_glibc() -> Path | None:
 
 
 def on_same_glibc(program: str) -> list[str]:
-    """Return the command that runs a program on this process's glibc.
+    """Return the command that runs a Python interpreter on this process's glibc.
 
-    Another Python interpreter needs that glibc to import this environment's packages. A script is
+    Another interpreter needs that glibc to import this environment's packages. A script is
     run unchanged, because the loader accepts only binaries.
     """
     directory, path = shipped_glibc(), shutil.which(program)
     if directory is not None and path is not None:
         with suppress(OSError), open(path, "rb") as file:
             if file.read(4) == b"\x7fELF":
-                return [str(directory / RUNNER), os.path.abspath(path)]
+                return _loaded_by(directory / RUNNER, Path(os.path.abspath(path)))
     return [program]
+
+
+def _loaded_by(runner: Path, python: Path) -> list[str]:
+    if python.resolve().parent == python.parent.resolve():
+        return [str(runner), str(python)]
+    # The loader does not follow a link when it expands $ORIGIN. Python needs the link to find its
+    # virtual environment, and removes the variable.
+    return ["/usr/bin/env", f"__PYVENV_LAUNCHER__={python}", str(runner), str(python.resolve())]

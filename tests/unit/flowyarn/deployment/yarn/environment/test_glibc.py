@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+import venv
 from pathlib import Path
 
 import pytest
@@ -102,3 +103,24 @@ def test_shipped_glibc_searches_the_users_library_path(container: Path, tmp_path
     command = [container / "env/glibc/run", INTERPRETER, "-c", probe]
     maps = subprocess.check_output(command, env={"LD_LIBRARY_PATH": str(tmp_path)}, text=True)
     assert f"{tmp_path}/libmine.so" in maps and f"{tmp_path}/libc.so.6" not in maps
+
+
+def on_shipped_glibc(container: Path, code: str) -> str:
+    """Run Python code on the shipped glibc, in an interpreter like that of `-pyexec`."""
+    command = [container / "env/glibc/run", INTERPRETER, "-c", code]
+    environ = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    return subprocess.check_output(command, env=environ, text=True)
+
+
+def test_interpreter_of_a_virtual_environment_is_loaded_by_its_real_path(
+    container: Path, tmp_path: Path
+) -> None:
+    """`$ORIGIN`, through which some interpreters find libpython, derives from that path."""
+    venv.create(tmp_path, symlinks=True)
+    probe = "import sys; print(sys.prefix, sys.executable, sys.orig_argv[0])"
+    output = on_shipped_glibc(
+        container,
+        "import subprocess; from flowyarn.system.shipped_glibc import on_same_glibc\n"
+        f"subprocess.run([*on_same_glibc('{tmp_path}/bin/python'), '-c', {probe!r}])",
+    )
+    assert output == f"{tmp_path} {tmp_path}/bin/python {INTERPRETER}\n"

@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
+from flowyarn.system.shipped_glibc import on_same_glibc
+
 _SOURCES: Final = (".tar.gz", ".tgz", ".zip")
 #: The data URL prefix (RFC 2397) for pip constraints that are embedded in a requirements file, as
 #: `--constraint data:,...`. pip does not support such URLs, so `pip_install` writes the constraints
@@ -47,7 +49,7 @@ def pip_install(python: str, requirements: Path, packages: Path | None, target: 
 
 def _pip(python: str) -> list[str]:
     # -P stops Python from running an untrusted pip.py in the working directory.
-    return [python, "-P", "-m", "pip"]
+    return [*on_same_glibc(python), "-P", "-m", "pip"]
 
 
 def _requirements_options(requirements: Path, target: Path) -> list[str]:

@@ -17,6 +17,7 @@ import flowyarn
 from flowyarn.connectors.kafka.relay_settings import USER, RelaySettings
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.hadoop.security.login_contexts import KEYTAB_VARIABLE, PRINCIPAL_VARIABLE
+from flowyarn.system.shipped_glibc import on_same_glibc
 
 KEYTAB: Final = "sasl.kerberos.keytab"
 PRINCIPAL: Final = "sasl.kerberos.principal"
@@ -84,8 +85,9 @@ class RelayProcess:
 
     def __init__(self, settings: RelaySettings) -> None:
         self._lock = threading.Lock()
+        python = on_same_glibc(sys.executable)  # the shipped Kerberos library may need it
         self._process = subprocess.Popen(
-            [sys.executable, "-P", "-c", _PROGRAM, Path(flowyarn.__file__).parents[1]],
+            [*python, "-P", "-c", _PROGRAM, Path(flowyarn.__file__).parents[1]],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )

@@ -124,3 +124,22 @@ def test_interpreter_of_a_virtual_environment_is_loaded_by_its_real_path(
         f"subprocess.run([*on_same_glibc('{tmp_path}/bin/python'), '-c', {probe!r}])",
     )
     assert output == f"{tmp_path} {tmp_path}/bin/python {INTERPRETER}\n"
+
+
+def test_helper_processes_of_another_interpreter_use_the_shipped_glibc(
+    container: Path, tmp_path: Path
+) -> None:
+    (tmp_path / "pip.py").write_text("import os; exit(os.readlink('/proc/self/exe'))")
+    output = on_shipped_glibc(
+        container,
+        f"""
+import os, pathlib, sys
+from flowyarn.connectors.kafka import kerberos
+from flowyarn.system.pip import pip_install
+kerberos._PROGRAM = "import json,os; input(); print(json.dumps([0, os.readlink('/proc/self/exe')]))"
+print(kerberos.RelayProcess(kerberos.RelaySettings([], "", "", "", None))._servers)
+os.environ["PYTHONPATH"] = "{tmp_path}"
+print(pip_install(sys.executable, pathlib.Path(os.devnull), None, pathlib.Path("{tmp_path}")))
+""",
+    )
+    assert output.splitlines() == [f"{container}/env/glibc/ld-linux-x86-64.so.2"] * 2

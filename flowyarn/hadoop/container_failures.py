@@ -79,7 +79,7 @@ _REMEDIES: Final = (
         "yarn.application.node-label, and ship only packages for x86-64",
     ),
     (
-        r"mounted noexec|failed to map segment|bin/python\S*: .*Permission denied",
+        r"mounted noexec|failed to map segment|bin/(start-)?python\S*: .*Permission denied",
         "ask the cluster's administrator to mount the directories in "
         "yarn.nodemanager.local-dirs without noexec",
     ),
@@ -91,6 +91,11 @@ _REMEDIES: Final = (
     (
         r"kernel too old",
         "the node's kernel is too old for this machine's glibc; submit from a machine with the "
+        "nodes' operating system",
+    ),
+    (
+        r"CPU does not support x86-64|CPU ISA level is lower",
+        "the node's CPU is too old for this machine's glibc; submit from a machine with the "
         "nodes' operating system",
     ),
     (

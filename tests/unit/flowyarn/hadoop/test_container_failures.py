@@ -46,6 +46,9 @@ def test_diagnostics_of_a_failed_job_are_unchanged() -> None:
     [
         ("FATAL: kernel too old", "the node's kernel is too old"),
         ("ImportError: libc.so.6: version `GLIBC_2.38' not found (required by a.so)", "manylinux"),
+        ("env/bin/start-python: /bin/sh: bad interpreter: Permission denied", "without noexec"),
+        ("Fatal glibc error: CPU does not support x86-64-v2", "the node's CPU is too old"),
+        ("env/glibc/libc.so.6: CPU ISA level is lower than required", "the node's CPU is too old"),
         ("exit code 137", "raise the TaskManagers' memory (-tm)"),
     ],
 )

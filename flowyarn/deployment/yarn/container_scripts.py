@@ -92,7 +92,9 @@ def master_profile(user_profile: str | None) -> str:
     """
     start = "unset BASH_ENV\n"
     if user_profile:
-        start = f'BASH_ENV={shlex.quote(user_profile)}\n. "$BASH_ENV"\n'
+        # Expand $NAME and {{NAME}}, as a NodeManager does in the value of a variable.
+        path = user_profile.replace("{{", "${").replace("}}", "}")
+        start = f'BASH_ENV="{path}"\n. "$BASH_ENV"\n'
     return f'{start}CLASSPATH="{PATCH_FILE}:$CLASSPATH"\n{_FUNCTIONS}{_ON_EXIT}'
 
 

@@ -27,8 +27,6 @@ _NO_SIGNAL_HANDLERS: Final = "-Xrs"
 #: The template of skein's web UI accesses java.util.
 _OPENS: Final = "--add-opens=java.base/java.util=ALL-UNNAMED"
 _ARENAS: Final = "MALLOC_ARENA_MAX"
-#: The variables whose values in the JobManager's container are meant only for skein's JVM.
-_JVM_ONLY: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "GLIBC_TUNABLES")
 
 
 def python_variables(user: Mapping[str, str]) -> dict[str, str]:
@@ -48,17 +46,9 @@ def python_variables(user: Mapping[str, str]) -> dict[str, str]:
 
 def master_variables(user: Mapping[str, str]) -> dict[str, str]:
     """Return the variables with which YARN starts skein's JVM, including the `user` variables."""
-    tool_options, launcher_options, tunables = (user.get(name, "") for name in _JVM_ONLY)
-    # The JVM does not start with two garbage collectors.
-    has_collector = re.search(r"-XX:\+Use\w+GC\b", f"{tool_options} {launcher_options}")
-    defaults = f"{_SMALL_JVM} {LIGHTWEIGHT_JAVA_OPTIONS} {'' if has_collector else SERIAL_GC}"
-    variables = python_variables(user)
-    return variables | {
-        # Java 8 reads only this variable. Later options override earlier ones.
-        "JAVA_TOOL_OPTIONS": f"{defaults} {tool_options} {_NO_SIGNAL_HANDLERS}",
-        "JDK_JAVA_OPTIONS": f"{launcher_options} {_OPENS}".strip(),
-        # See `script_start` for why the other variable is not enough.
-        "GLIBC_TUNABLES": f"glibc.malloc.arena_max={variables[_ARENAS]}:{tunables}".rstrip(":"),
+    return python_variables(user) | {
+        name: f"{prefix}{user.get(name, '')}{suffix}"
+        for name, (prefix, suffix) in _jvm_additions(user).items()
     }
 
 
@@ -67,9 +57,30 @@ def script_start(user: Mapping[str, str], *, is_master: bool) -> str:
     # A NodeManager appends to MALLOC_ARENA_MAX (`yarn.nodemanager.admin-env`). The result is a
     # value such as "1:1", which recent versions of glibc ignore.
     lines = [f"export {_ARENAS}={shlex.quote(python_variables(user)[_ARENAS])}"]
-    # A JVM that user code starts needs its signal handlers and its default sizes.
-    for name in _JVM_ONLY if is_master else ():
-        lines.append(
-            f"export {name}={shlex.quote(user[name])}" if name in user else f"unset {name}"
-        )
+    # A JVM that user code starts needs its signal handlers and its default sizes. The user's value
+    # is cut out of the variable, because the NodeManager has expanded references such as $PWD.
+    for name, (prefix, suffix) in _jvm_additions(user).items() if is_master else ():
+        if name in user:
+            lines.append(f"{name}=${{{name}#{shlex.quote(prefix)}}}")
+            lines.append(f"{name}=${{{name}%{shlex.quote(suffix)}}}")
+        else:
+            lines.append(f"unset {name}")
     return "".join(f"{line}\n" for line in lines)
+
+
+def _jvm_additions(user: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+    """Return the text that only skein's JVM gets before and after the user's value, by variable."""
+    options = f"{user.get('JAVA_TOOL_OPTIONS', '')} {user.get('JDK_JAVA_OPTIONS', '')}"
+    # The JVM does not start with two garbage collectors.
+    collector = "" if re.search(r"-XX:\+Use\w+GC\b", options) else SERIAL_GC
+    arenas = f"glibc.malloc.arena_max={python_variables(user)[_ARENAS]}"
+    return {
+        # Java 8 reads only this variable. Later options override earlier ones.
+        "JAVA_TOOL_OPTIONS": (
+            f"{_SMALL_JVM} {LIGHTWEIGHT_JAVA_OPTIONS} {collector} ",
+            f" {_NO_SIGNAL_HANDLERS}",
+        ),
+        "JDK_JAVA_OPTIONS": ("", f" {_OPENS}" if user.get("JDK_JAVA_OPTIONS") else _OPENS),
+        # See `script_start` for why the other variable is not enough.
+        "GLIBC_TUNABLES": (f"{arenas}:" if user.get("GLIBC_TUNABLES") else arenas, ""),
+    }

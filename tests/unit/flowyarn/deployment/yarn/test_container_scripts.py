@@ -108,9 +108,10 @@ def test_profile_retains_the_exit_code_of_a_killed_jvm(tmp_path: Path, code: int
     assert run(tmp_path, f"sh -c 'exit {code}'", BASH_ENV="./profile") == (code, "")
 
 
-def test_profile_reads_the_users_profile(tmp_path: Path) -> None:
+@pytest.mark.parametrize("path", ["./mine", "$PWD/mine", "{{PWD}}/mine"])
+def test_profile_reads_the_users_profile(tmp_path: Path, path: str) -> None:
     (tmp_path / "mine").write_text("CODE=143")
-    (tmp_path / "profile").write_text(master_profile("./mine"))
+    (tmp_path / "profile").write_text(master_profile(path))
     assert run(tmp_path, "exit $CODE", BASH_ENV="./profile") == (143, "")
 
 

@@ -8,8 +8,10 @@ from flowyarn.deployment.yarn.container_variables import (
 
 
 def variables_of_job_manager(user: dict[str, str]) -> dict[str, str]:
-    started = master_variables(user)
-    started["MALLOC_ARENA_MAX"] += ":4"  # as a NodeManager does
+    # A NodeManager expands placeholders, and appends to one variable.
+    requested = master_variables(user).items()
+    started = {name: value.replace("{{PWD}}", "/container") for name, value in requested}
+    started["MALLOC_ARENA_MAX"] += ":4"
     command = ["/bin/sh", "-c", script_start(user, is_master=True) + "/usr/bin/env"]
     output = subprocess.check_output(command, env=started, text=True)
     return dict(line.split("=", 1) for line in output.splitlines())
@@ -32,3 +34,10 @@ def test_user_variables_take_precedence() -> None:
     options = master_variables(user)["JAVA_TOOL_OPTIONS"]
     assert options.endswith(f"{user['JAVA_TOOL_OPTIONS']} -Xrs") and "SerialGC" not in options
     assert python_variables({"OMP_NUM_THREADS": "4"})["OPENBLAS_NUM_THREADS"] == "4"
+
+
+def test_references_in_user_variables_are_expanded() -> None:
+    names = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "GLIBC_TUNABLES")
+    user = dict.fromkeys(names, "-Dfile={{PWD}}/*")
+    variables = variables_of_job_manager(user)
+    assert [variables[name] for name in names] == ["-Dfile=/container/*"] * 3

@@ -48,8 +48,7 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
     files = {name: Path(path) for name, path in installation.environment.items()}
     binaries = [installation.interpreter, *_binaries(installation.environment)]
     search = LibrarySearch(installation.interpreter)
-    # No binary names the Kerberos library, which the clients of Hadoop and Kafka load on demand.
-    libraries = search.loaded_by_name(gssapi.LIBRARY)
+    libraries = kerberos_libraries(installation)
     libraries |= search.closure(binaries, installation.site_directories)
     members = [
         *_interpreter(installation),
@@ -70,6 +69,14 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
             members.append(_file(name, path, libraries))
             members.extend(_byte_code(name, path, cache))
     return members
+
+
+def kerberos_libraries(installation: Installation) -> dict[str, Path]:
+    """Return the Kerberos library and its dependencies by name, if it is installed.
+
+    No binary names this library, which the clients of Hadoop and Kafka load on demand.
+    """
+    return LibrarySearch(installation.interpreter).loaded_by_name(gssapi.LIBRARY)
 
 
 def _binaries(files: Mapping[str, str]) -> list[Path]:

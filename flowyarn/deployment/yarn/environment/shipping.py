@@ -19,6 +19,7 @@ from flowyarn.deployment.yarn.environment.contents import (
     ENVIRONMENT,
     SOURCES,
     environment_members,
+    kerberos_libraries,
     source_members,
 )
 from flowyarn.deployment.yarn.environment.glibc import LAUNCHER, glibc_files
@@ -104,7 +105,8 @@ def upload_environment(store: ArchiveStore, report: Report) -> ShippedEnvironmen
     store.make_directory()  # fail early, before the slow packing
     cache = _ArchiveCache(cache_directory("envs"))
     installation = find_installation(cache.directory)
-    files = installation.environment | glibc_files()
+    kerberos = {name: str(path) for name, path in kerberos_libraries(installation).items()}
+    files = installation.environment | glibc_files() | kerberos
     key = fingerprint(files, _FORMAT, sys.version, str(installation.interpreter))
     environment = cache.find_or_make(
         store,

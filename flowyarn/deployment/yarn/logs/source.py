@@ -10,7 +10,7 @@ If this machine cannot connect to the nodes, the JobManager serves the running p
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -155,15 +155,17 @@ class YarnLogs:
     def _unreachable_nodes(self) -> list[str]:
         """Return the URLs of some of the application's nodes if none accepts a connection."""
         containers = reversed(self._containers.discovered)
-        urls = [*dict.fromkeys(self._hadoop.yarn_url(container.node) for container in containers)]
-        urls = urls[:_CONCURRENT_REQUESTS]
+        return self._all_unreachable(container.node for container in containers)
+
+    def _all_unreachable(self, addresses: Iterable[str]) -> list[str]:
+        """Test the first few nodes, and return their URLs if none accepts a connection."""
+        urls = [*dict.fromkeys(map(self._hadoop.yarn_url, addresses))][:_CONCURRENT_REQUESTS]
         with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as pool:
             return urls if all(pool.map(connection_failure, urls)) else []
 
     def _without_nodes(self, urls: list[str]) -> LogListing:
         """List the logs through the JobManager, because the nodes at `urls` are unreachable."""
-        addresses = ", ".join(sorted(urlsplit(url).netloc for url in urls))
-        problem = f"cannot connect to the NodeManagers at {addresses}"
+        problem = _describe_unreachable(urls)
         owner_rest = self._rest
 
         def rest() -> RestClient:
@@ -259,7 +261,9 @@ class YarnLogs:
         aggregated_ids = {file.process.id for file in collected}
         if status == "DISABLED":  # the nodes retain the logs for some hours
             self._containers.ask_resource_manager()
+            self._check_node_access()
             self._containers.ask_nodes()
+        self._node_error = None
         node_files = [] if not self._containers.discovered else self._on_nodes()
         files = [
             *collected,
@@ -275,6 +279,22 @@ class YarnLogs:
         if done:
             self._explain(status, files)
         return LogListing(files, ended=done, settling=not done)
+
+    def _check_node_access(self) -> None:
+        """Raise `ClusterUnreachableError` if a firewall blocks the nodes that retain the logs."""
+        if self._has_listed or not self._unreachable_nodes():
+            return
+        # Only the ApplicationMasters' nodes are known, and they may be down while others have logs.
+        nodes = (node for node in self._resource_manager.nodes() if node.state == "RUNNING")
+        if urls := self._all_unreachable(node.web_address for node in nodes if node.web_address):
+            ports = ", ".join(sorted({str(urlsplit(url).port) for url in urls}))
+            raise ClusterUnreachableError(
+                _describe_unreachable(urls),
+                detail="YARN log aggregation is disabled (yarn.log-aggregation-enable), so only "
+                f"the nodes have the logs of {self._application_id}",
+                hint=f"open TCP port {ports} (yarn.nodemanager.webapp.address) of all YARN nodes "
+                "for this machine, or run `flow logs` on a machine that reaches the nodes",
+            )
 
     def _list_finished_hidden(self, user: str) -> LogListing:
         """List the logs on HDFS when YARN does not report whether aggregation is complete."""
@@ -349,6 +369,8 @@ class YarnLogs:
             self._report(f"YARN could not aggregate all logs ({status})")
         if not files and self._collected is not None and not self._aggregated:
             if status == "DISABLED":
+                if self._node_error is not None:
+                    raise self._node_error  # the node may still have the logs
                 if not all(map(self._process_filter, self.processes())):
                     return  # the other containers may still have logs
                 raise ClusterError(
@@ -374,6 +396,11 @@ class YarnLogs:
         if text not in self._reported:
             self._reported.add(text)
             self._report_to(text)
+
+
+def _describe_unreachable(urls: list[str]) -> str:
+    addresses = ", ".join(sorted(urlsplit(url).netloc for url in urls))
+    return f"cannot connect to the NodeManagers at {addresses}"
 
 
 def _is_hidden(app: Mapping[str, Any]) -> bool:

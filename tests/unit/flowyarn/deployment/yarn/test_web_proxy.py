@@ -228,3 +228,43 @@ def test_logs_fail_if_the_only_node_rejects_the_user(
     proxy.answer = lambda _: (403, {})
     with pytest.raises(ClusterError, match="does not allow me to read the logs"):
         logs_on_node(cluster, yarn, proxy.address).poll()
+
+
+def ended_logs(cluster: YarnCluster, yarn: Any, master_node: str, running_node: str) -> YarnLogs:
+    logs = logs_on_node(cluster, yarn, master_node)
+    ended = {**RUNNING, "state": "FINISHED", "logAggregationStatus": "DISABLED"}
+    node = {"nodeHostName": "h", "state": "RUNNING", "nodeHTTPAddress": running_node}
+    yarn.answers |= {f"/apps/{ID}": {"app": ended}, "/nodes": {"nodes": {"node": [node]}}}
+    return logs
+
+
+def test_logs_without_aggregation_name_the_port_of_blocked_nodes(
+    cluster: YarnCluster, yarn: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(web_proxy, "PROBE_S", 0.05)
+    with dropping_port() as node, pytest.raises(ClusterUnreachableError) as raised:
+        ended_logs(cluster, yarn, node, node).poll()
+    assert raised.value.message == f"cannot connect to the NodeManagers at {node}"
+    assert str(raised.value.hint).startswith(f"open TCP port {node.partition(':')[2]} ")
+
+
+@pytest.mark.parametrize(
+    ("is_master_node_up", "status", "message"),
+    [
+        (True, 404, "are no longer available"),
+        (True, 403, "does not allow me to read the logs"),
+        (False, 404, f"the NodeManager at {REFUSING} is not responding"),
+    ],
+)
+def test_logs_without_aggregation_are_reported_as_deleted_only_if_the_node_lacks_them(
+    cluster: YarnCluster,
+    yarn: Any,
+    proxy: Proxy,
+    is_master_node_up: bool,
+    status: int,
+    message: str,
+) -> None:
+    proxy.answer = lambda _: (status, {})
+    master_node = proxy.address if is_master_node_up else REFUSING
+    with pytest.raises(ClusterError, match=message):
+        ended_logs(cluster, yarn, master_node, proxy.address).poll()

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 import time
+from typing import Any
 
+from flowyarn.client.rest_client import RestClient
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.status_line import StatusLine
@@ -17,9 +19,9 @@ from flowyarn.deployment.yarn.startup_diagnosis import (
     reason,
     task_managers_reason,
 )
-from flowyarn.deployment.yarn.web_proxy import ProxiedRestClient, port_hint
+from flowyarn.deployment.yarn.web_proxy import PortBlockedError, warn_about_port
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
-from flowyarn.errors import ClusterError, FlowyarnError, NoResourceError
+from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError, NoResourceError
 from flowyarn.hadoop.application_directory import JobManagerAddress
 from flowyarn.hadoop.container_failures import (
     LAST_START_FAILED,
@@ -27,7 +29,6 @@ from flowyarn.hadoop.container_failures import (
     job_manager_failure,
 )
 from flowyarn.hadoop.queue_limits import queue_limits
-from flowyarn.system.standard_streams import print_to_stderr
 
 #: Interval for polling YARN during cluster startup, in seconds.
 POLL_S = 0.2
@@ -36,6 +37,8 @@ LIMITS_EVERY_S = 2.0
 #: The number of failed TaskManager starts in a row after which a new session is abandoned. The
 #: JobManager avoids a node after three failures, so the last start is on another node if possible.
 FAILED_STARTS_MAX = 4
+#: How long a new session's JobManager may be unreachable, for example for a restart, in seconds.
+UNREACHABLE_S = 15.0
 
 
 class StartUp:
@@ -58,6 +61,7 @@ class StartUp:
         self._cluster = cluster
         self._spec = spec
         self._line = line
+        self._rest: RestClient | None = None
         self._limit = configuration.get(options.YARN_DEPLOYMENT_TIMEOUT)
         self._deadline_s = time.monotonic() + self._limit.to_seconds()
         self._next_check_s = 0.0 if configuration.get(options.YARN_QUEUE_CHECK) else math.inf
@@ -97,18 +101,11 @@ class StartUp:
             why TaskManagers are missing.
 
         Raises:
-            ClusterError: If the cluster has ended, or every TaskManager fails to start.
+            ClusterError: If the cluster has ended or stays unreachable, or every TaskManager fails
+                to start.
         """
-        rest = self._cluster.read_only_rest()
-        if isinstance(rest, ProxiedRestClient):
-            rest.get("/overview")  # a session that cannot even be observed fails to start
-            self._line.clear()
-            print_to_stderr(
-                f"warning: {rest.problem}; this machine can inspect and stop the session through "
-                f"YARN's web proxy, but cannot submit jobs\nHint: {port_hint(rest.url)}"
-            )
         required = self._spec.minimum_task_managers
-        while (registered := int((overview := rest.get("/overview"))["taskmanagers"])) < required:
+        while (registered := int((overview := self._overview())["taskmanagers"])) < required:
             failure = overview.get("last-start-failure", "")
             if not registered and overview.get("failed-starts", 0) >= FAILED_STARTS_MAX:
                 raise _task_managers_failed(self._cluster.application_id, failure)
@@ -124,6 +121,35 @@ class StartUp:
                 return status
             time.sleep(POLL_S)
         return ""
+
+    def _overview(self) -> Any:
+        """Return the cluster's overview. An error makes the caller kill the session, so retry."""
+        deadline_s = time.monotonic() + UNREACHABLE_S
+        while True:
+            try:
+                self._rest = self._rest or self._connect()
+                return self._rest.get("/overview")
+            except ClusterUnreachableError:
+                self._rest = None  # a new JobManager has another address
+                if time.monotonic() > deadline_s:
+                    raise
+            self._show_status("the JobManager is unreachable; retrying")
+            time.sleep(POLL_S)
+
+    def _connect(self) -> RestClient:
+        """Return a direct client, or one that uses YARN's web proxy if the port is blocked."""
+        try:
+            return self._cluster.rest()
+        except PortBlockedError as error:
+            if not self._cluster.web_proxy.has_answered:
+                raise
+            self._line.clear()
+            warn_about_port(
+                error,
+                "this machine can inspect and stop the session through YARN's web proxy, but "
+                "cannot submit jobs",
+            )
+            return self._cluster.proxied_rest(self._cluster.started_address().rest, error.message)
 
     def _check_queue_limits(self) -> None:
         """Raise `NoResourceError` if the JobManager can never fit its queue."""

@@ -13,7 +13,10 @@ from typing import Any
 
 import pytest
 
-from flowyarn.deployment.yarn import web_proxy
+from flowyarn.common.configuration import Configuration
+from flowyarn.deployment.status_line import StatusLine
+from flowyarn.deployment.yarn import start_up, web_proxy
+from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.logs.source import YarnLogs
 from flowyarn.deployment.yarn.web_proxy import PortBlockedError
@@ -51,7 +54,8 @@ class Proxy:
                 for name, value in headers.items():
                     self.send_header(name, value)
                 self.end_headers()
-                self.wfile.write(json.dumps({"jobs": [], "taskmanagers": []}).encode())
+                task_managers = 0 if "/v1/overview" in self.path else []
+                self.wfile.write(json.dumps({"jobs": [], "taskmanagers": task_managers}).encode())
 
             do_PUT = do_POST = do_PATCH = do_GET
 
@@ -198,6 +202,42 @@ def test_blocked_proxy_is_named_without_waiting_for_a_response(
         hadoop = replace(hadoop, values={**hadoop.values, "yarn.web-proxy.address": address})
         with pytest.raises(ClusterError, match=f"cannot connect to YARN's web proxy at {address}"):
             YarnCluster({}, ID, hadoop=hadoop).read_only_rest().get("/jobs")
+
+
+def wait_for_session(cluster: YarnCluster) -> str:
+    configuration = Configuration()
+    specification = ClusterSpecification.from_configuration(configuration)
+    waits = start_up.StartUp(cluster, configuration, specification, StatusLine())
+    return waits.wait_for_task_managers()
+
+
+def test_new_session_survives_a_restart_of_its_job_manager(
+    cluster: YarnCluster, proxy: Proxy, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def restart(request: str) -> Answer:
+        if len(proxy.requests) == 2:
+            successor = replace(ADDRESS, epoch="e2", rest=f"http://{proxy.address}")
+            cluster.directory.write_address(successor)
+        return (502, {}) if PAGE in request else (200, {})
+
+    proxy.answer = restart
+    assert wait_for_session(cluster) == ""
+    assert "warning" not in capsys.readouterr().err
+
+
+def test_new_session_behind_a_firewall_needs_the_proxy(
+    cluster: YarnCluster,
+    proxy: Proxy,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    proxy.answer = lambda _: (500, {}) if len(proxy.requests) == 1 else JOB_MANAGER
+    assert wait_for_session(cluster) == ""
+    assert capsys.readouterr().err.count("cannot submit jobs\nHint: open TCP port 1 of") == 1
+    monkeypatch.setattr(start_up, "UNREACHABLE_S", 0.0)
+    proxy.answer = lambda _: (403, {})
+    with pytest.raises(ClusterUnreachableError, match="open TCP port 1 of"):
+        wait_for_session(cluster)
 
 
 def logs_on_node(cluster: YarnCluster, yarn: Any, node: str) -> YarnLogs:

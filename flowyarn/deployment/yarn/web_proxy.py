@@ -37,6 +37,10 @@ class PortBlockedError(ClusterUnreachableError):
     """The JobManager is running, but this machine cannot connect to its REST port."""
 
 
+class ProxyAccessError(AuthenticationError):
+    """The ApplicationMaster does not permit this user to use the application's web UI."""
+
+
 def connection_failure(url: str) -> OSError | None:
     """Return the error of a test connection to a server, or None if the connection succeeds.
 
@@ -154,7 +158,10 @@ class WebProxy:
             return response
         status = f"HTTP status {response.status}"
         if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-            raise AuthenticationError(f"{proxy} does not admit {self._hadoop.user} ({status})")
+            # Status 401 is the proxy's own response. The ApplicationMaster uses only status 403.
+            is_forwarded = response.status == HTTPStatus.FORBIDDEN
+            error_class = ProxyAccessError if is_forwarded else AuthenticationError
+            raise error_class(f"{proxy} does not admit {self._hadoop.user} ({status})")
         raise ClusterUnreachableError(f"{proxy} got no response from the JobManager ({status})")
 
     def _exchange(self, method: str, url: str, timeout_s: float) -> Response:

@@ -19,6 +19,7 @@ from flowyarn.deployment.yarn.resource_manager import ApplicationReport, Resourc
 from flowyarn.deployment.yarn.web_proxy import (
     PortBlockedError,
     ProxiedRestClient,
+    ProxyAccessError,
     WebProxy,
     connection_failure,
     describe_failure,
@@ -247,7 +248,7 @@ class YarnCluster:
         detail = proxy_error.message if proxy_error else "a new JobManager is starting"
         # The ApplicationMaster has rejected the user, so its node is up. Without a firewall, that
         # node would refuse the connection to a JobManager that has exited.
-        is_node_up = isinstance(proxy_error, AuthenticationError)
+        is_node_up = isinstance(proxy_error, ProxyAccessError)
         if is_node_up and not isinstance(failure, ConnectionRefusedError):
             raise PortBlockedError(problem, detail=detail, hint=port_hint(address.rest))
         raise ClusterUnreachableError(

@@ -126,6 +126,7 @@ def test_slow_job_manager_is_not_replaced_by_the_proxy(cluster: YarnCluster, pro
         ((200, {"X-Flow-Epoch": "successor"}), False, False),
         ((502, {}), False, False),  # skein's server cannot reach the JobManager
         ((500, {}), True, False),  # the proxy cannot reach the node
+        ((401, {}), True, False),  # the proxy has not contacted the node
         ((403, {}), True, True),
         ((403, {}), False, False),
     ],

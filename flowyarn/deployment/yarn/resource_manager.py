@@ -50,6 +50,8 @@ class ApplicationReport:
         state: NEW, NEW_SAVING, SUBMITTED, ACCEPTED, RUNNING, FINISHED, FAILED or KILLED.
         final_status: UNDEFINED, SUCCEEDED, FAILED or KILLED.
         diagnostics: The reason why the application is waiting or has ended.
+        tracking_url: The URL of the web UI at YARN's web proxy, or "". An unmanaged application
+            can register any URL, so its URL is omitted.
         logs: The URL of the ApplicationMaster's container log, or "".
         host: The "host:port" of the ApplicationMaster's node, or "".
         memory_mib: The total memory of the running containers.
@@ -444,6 +446,7 @@ def _kill_by_command(application_id: str) -> None:
 
 
 def _report(app: Mapping[str, Any]) -> ApplicationReport:
+    is_unmanaged = str(app.get("unmanagedApplication")).lower() == "true"
     return ApplicationReport(
         application_id=str(app["id"]),
         name=str(app.get("name", "")),
@@ -452,7 +455,7 @@ def _report(app: Mapping[str, Any]) -> ApplicationReport:
         state=str(app["state"]),
         final_status=str(app.get("finalStatus", "UNDEFINED")),
         diagnostics=_PROCESS_TREE.sub("", str(app.get("diagnostics") or "")).strip(),
-        tracking_url=str(app.get("trackingUrl") or ""),
+        tracking_url="" if is_unmanaged else str(app.get("trackingUrl") or ""),
         logs=str(app.get("amContainerLogs") or ""),
         host=str(app.get("amHostHttpAddress") or ""),
         memory_mib=max(0, int(app.get("allocatedMB", 0))),

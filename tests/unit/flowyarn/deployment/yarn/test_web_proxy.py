@@ -195,6 +195,17 @@ def test_proxy_is_found_through_the_tracking_url(
     assert YarnCluster({}, ID, hadoop=hadoop).read_only_rest().get("/jobs")["jobs"] == []
 
 
+def test_tracking_url_that_an_application_has_chosen_gets_no_request(
+    cluster: YarnCluster, hadoop: HadoopConfiguration, yarn: Any, proxy: Proxy
+) -> None:
+    """The server could request the user's Kerberos credentials."""
+    fields = {"trackingUrl": f"http://{proxy.address}/proxy/{ID}/", "unmanagedApplication": True}
+    yarn.answers[f"/apps/{ID}"] = {"app": {**RUNNING, **fields}}
+    with pytest.raises(ClusterUnreachableError):
+        YarnCluster({}, ID, hadoop=hadoop).web_proxy.epoch(1)
+    assert not proxy.requests
+
+
 def test_blocked_proxy_is_named_without_waiting_for_a_response(
     cluster: YarnCluster, hadoop: HadoopConfiguration, monkeypatch: pytest.MonkeyPatch
 ) -> None:

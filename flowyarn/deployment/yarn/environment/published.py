@@ -23,6 +23,7 @@ import msgspec
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report
+from flowyarn.deployment.yarn.environment.installation import find_installation
 from flowyarn.deployment.yarn.environment.manifest import (
     FORMAT,
     Header,
@@ -32,6 +33,7 @@ from flowyarn.deployment.yarn.environment.manifest import (
     client_versions,
     code_digest,
 )
+from flowyarn.deployment.yarn.environment.private_files import private_files
 from flowyarn.deployment.yarn.environment.shipping import (
     ShippedEnvironment,
     environment_from,
@@ -39,13 +41,15 @@ from flowyarn.deployment.yarn.environment.shipping import (
 )
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.skein_client import classes
-from flowyarn.errors import ConfigurationError, UsageError
+from flowyarn.errors import ConfigurationError, ProgramError, UsageError
 from flowyarn.hadoop.hdfs import SCHEMES, filesystem, set_permission
+from flowyarn.system.cache_directory import cache_directory
 from flowyarn.system.text import printable
 
 _KEY: Final = options.YARN_PROVIDED_DIRECTORIES.key
 _MANIFEST: Final = re.compile(r"flowyarn-environment-([1-9][0-9]*)\.json")
 _MANIFEST_BYTES_MAX: Final = 1 << 20
+_FILES_SHOWN: Final = 10
 _PUBLISH_HINT: Final = "publish the environment again with `flow publish-env`"
 
 
@@ -75,7 +79,7 @@ def publish_environment(
 
     Raises:
         UsageError: If `location` cannot be used in `yarn.provided.lib.dirs`.
-        ProgramError: If this Python environment cannot be packed.
+        ProgramError: If this Python environment contains private files or cannot be packed.
         ClusterError: If the file system is unreachable or rejects a request.
     """
     url = _qualify(location, hadoop)
@@ -83,6 +87,13 @@ def publish_environment(
         raise UsageError(
             f"cannot publish to {location!r}",
             hint="specify a directory below the root of HDFS, without the characters ; # ? %",
+        )
+    if reasons := sorted(private_files(find_installation(cache_directory("envs")))):
+        raise ProgramError(
+            "the environment contains private files, which other users could read if published",
+            detail=printable("\n".join(reasons[:_FILES_SHOWN]), lines=True),
+            hint="move secrets out of the packages, and reinstall a package from a URL without a "
+            "password; to publish a file that only you can read, run `chmod a+rX` on it first",
         )
     directory = _Directory(url, report)
     environment = upload_environment(directory, report)

@@ -21,12 +21,13 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report
 from flowyarn.deployment.yarn.cluster_descriptor import Payload, YarnClusterDescriptor
 from flowyarn.deployment.yarn.environment import ShippedEnvironment, published
+from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.published import PublishedEnvironment
 from flowyarn.deployment.yarn.environment.shipping import environment_from
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.rest_submission import RestSubmitter
 from flowyarn.deployment.yarn.skein_client import ApplicationRequest
-from flowyarn.errors import ConfigurationError, UsageError
+from flowyarn.errors import ConfigurationError, ProgramError, UsageError
 from flowyarn.hadoop.archive_leases import remove_unused
 
 KEY = "yarn.provided.lib.dirs"
@@ -41,6 +42,16 @@ class Team:
         self.hadoop = replace(hadoop, values={**hadoop.values, "fs.defaultFS": f"local://{root}"})
         self.warnings: list[str] = []
         self.sources = b"sources"
+        self.installation = Installation(Path(sys.executable), "lib")
+
+    def install(self, name: str, text: str = "", mode: int = 0o644) -> Path:
+        """Add a file of an editable package."""
+        path = self.root / "project" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        path.chmod(mode)
+        self.installation.sources[name] = str(path)
+        return path
 
     def upload(self, store: ArchiveStore, report: Report) -> ShippedEnvironment:
         """Replace the packing of the real environment, which takes minutes."""
@@ -93,6 +104,7 @@ def team(hadoop: HadoopConfiguration, monkeypatch: pytest.MonkeyPatch) -> Iterat
         os.chmod(root, 0o755)
         team = Team(Path(root), hadoop)
         monkeypatch.setattr(published, "upload_environment", team.upload)
+        monkeypatch.setattr(published, "find_installation", lambda _: team.installation)
         yield team
 
 
@@ -124,6 +136,40 @@ def test_private_archive_prevents_public_visibility(team: Team) -> None:
     team.publish()
     next(team.directory.glob("*.tar.gz")).chmod(0o640)
     assert not team.use().is_public
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "mode"),
+    [
+        ("jobs/passwords.yaml", "", 0o600),
+        ("passwords.py", "", 0o600),
+        ("jobs/conf/etl.keytab", "", 0o644),
+        ("a-1.dist-info/direct_url.json", '{"url": "https://me:hunter2@host/a.whl"}', 0o644),
+    ],
+)
+def test_private_file_is_not_published(team: Team, name: str, text: str, mode: int) -> None:
+    team.install("jobs/__init__.py")
+    team.install("setup.py")
+    path = team.install(name, text, mode)
+    with pytest.raises(ProgramError, match="contains private files") as raised:
+        team.publish()
+    assert str(path) in str(raised.value.detail) and "hunter2" not in str(raised.value)
+    assert not team.directory.exists()
+
+
+def test_file_in_a_private_directory_is_not_published(team: Team) -> None:
+    team.install("jobs/__init__.py")
+    team.install("jobs/keys/prod/key.json").parent.parent.chmod(0o700)
+    with pytest.raises(ProgramError, match="key.json is readable only by its owner"):
+        team.publish()
+
+
+def test_package_that_is_private_because_of_the_umask_is_published(team: Team) -> None:
+    team.install("jobs/__init__.py", mode=0o600).parent.chmod(0o700)
+    team.install("jobs/sql/a.sql", mode=0o600).parent.chmod(0o700)
+    for number, url in enumerate(("ssh://git@host:22/a", "https://${USER}:${TOKEN}@host/a")):
+        team.install(f"a-{number}.dist-info/direct_url.json", json.dumps({"url": url}))
+    assert team.publish()
 
 
 def test_world_writable_directory_causes_a_warning(team: Team) -> None:

@@ -292,11 +292,17 @@ class _Directory(ArchiveStore):
         return None
 
     def warn_if_world_writable(self, warn: Report) -> None:
-        if _mode(self._filesystem.info(self.location)) & stat.S_IWOTH:
-            warn(
-                f"every user can write to {self.location}, and can therefore run code in the "
-                f"applications that use it. Restrict it with `hdfs dfs -chmod o-w {self.location}`"
-            )
+        """Warn if every user can add a manifest, or replace the directory by renaming it."""
+        for url in _path_to_root(self.location):
+            mode = _mode(info) if (info := self._info(url)) else 0
+            # The sticky bit protects existing entries, but does not prevent new ones.
+            if mode & stat.S_IWOTH and (url == self.location or not mode & stat.S_ISVTX):
+                warn(
+                    f"every user can write to {url}, and can therefore run code in the "
+                    f"applications that use the environment. Restrict it with `hdfs dfs -chmod o-w "
+                    f"{url}`"
+                )
+                return
 
     def _info(self, url: str) -> dict[str, Any] | None:
         try:

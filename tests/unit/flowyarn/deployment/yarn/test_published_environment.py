@@ -179,6 +179,16 @@ def test_world_writable_directory_causes_a_warning(team: Team) -> None:
     assert "every user can write to" in team.warnings[0]
 
 
+@pytest.mark.parametrize(("mode", "count"), [(0o777, 1), (0o1777, 0)])
+def test_world_writable_ancestor_without_the_sticky_bit_causes_a_warning(
+    team: Team, mode: int, count: int
+) -> None:
+    team.publish()
+    team.directory.parent.chmod(mode)
+    team.use()
+    assert "".join(team.warnings).count(f"write to local://{team.directory.parent},") == count
+
+
 def test_publishing_again_only_adds_files(team: Team) -> None:
     team.publish()
     (team.directory / "flink-dist-1.20.0.jar").touch()

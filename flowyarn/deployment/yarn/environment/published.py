@@ -13,6 +13,7 @@ import re
 import stat
 import tempfile
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -80,6 +81,7 @@ def publish_environment(
     Raises:
         UsageError: If `location` cannot be used in `yarn.provided.lib.dirs`.
         ProgramError: If this Python environment contains private files or cannot be packed.
+        ConfigurationError: If a file that is already published is damaged.
         ClusterError: If the file system is unreachable or rejects a request.
     """
     url = _qualify(location, hadoop)
@@ -256,6 +258,12 @@ class _Directory(ArchiveStore):
         number, current = self.current_manifest()
         if current == content:
             return False
+        with suppress(msgspec.DecodeError, ValueError, RecursionError):
+            # A damaged file was not uploaded again, and its new size must not become the valid one.
+            previous = msgspec.json.decode(current, type=Manifest)
+            for published_file in (*previous.archives.values(), previous.skein):
+                if published_file.name.encode() in content:
+                    self.verified_url(published_file)
         with tempfile.NamedTemporaryFile(prefix="flowyarn-manifest-") as file:
             Path(file.name).write_bytes(content)
             # Skip the numbers that concurrent publishers take.

@@ -337,8 +337,9 @@ def test_damaged_or_missing_archive_is_reported(team: Team) -> None:
     team.publish()
     archive = next(team.directory.glob("*.tar.gz"))
     archive.write_bytes(b"cut")
-    with pytest.raises(ConfigurationError, match=f"{archive} has 3 bytes instead of"):
-        team.find()
+    for command in (team.find, team.publish):
+        with pytest.raises(ConfigurationError, match=f"{archive} has 3 bytes instead of"):
+            command()
     archive.unlink()
     with pytest.raises(ConfigurationError, match=f"{archive} is missing"):
         team.find()

@@ -160,8 +160,8 @@ class ContainerFailure:
 def job_manager_failure(diagnostics: str) -> ContainerFailure:
     """Return the failure of the JobManager's container, given the diagnostics from YARN.
 
-    They may be an application's or an attempt's. Other diagnostics, such as a job's failure, are
-    returned unchanged and without a remedy.
+    `diagnostics` may belong to an application or to an attempt. Diagnostics that describe no
+    container failure, such as a job's failure, are returned unchanged and without a remedy.
     """
     lines = diagnostics.splitlines()
     # YARN repeats the output, and puts a timestamp in front of some lines.

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-#: The directory in the environment, and in it the dynamic loader and the script that runs a program
-#: with that loader.
+#: The directory of the shipped glibc in the environment. It contains the dynamic loader (`LOADER`)
+#: and a script that runs a program with that loader (`RUNNER`).
 DIRECTORY: Final = "glibc"
 LOADER: Final = "ld-linux-x86-64.so.2"
 RUNNER: Final = "run"

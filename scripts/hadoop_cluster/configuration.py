@@ -108,7 +108,7 @@ def _core(home: Home, settings: Settings) -> dict[str, object]:
 
 
 def _viewfs(settings: Settings) -> dict[str, object]:
-    """Return a mount table as companies have it: without a fallback link, and not only of HDFS."""
+    """Return a realistic mount table, which has no fallback link and one mount outside HDFS."""
     link, hdfs = "fs.viewfs.mounttable.Flow.link", settings.default_fs
     # Without a pair of NameNodes, the daemons would look for the address in `fs.defaultFS`.
     address = {} if settings.ha else {"dfs.namenode.rpc-address": hdfs.removeprefix("hdfs://")}

@@ -136,7 +136,7 @@ def _mount_private_etc(
 def _change_root(
     mount: Callable[[str, Path, str, int], None], system: Path, replaced: Collection[Path]
 ) -> None:
-    """Make a root directory from the files in `system` and the kernel's file systems.
+    """Switch to a new root with the files in `system` and the kernel's file systems.
 
     Args:
         replaced: Files in /etc that are created empty, to serve as mount points.

@@ -1,8 +1,7 @@
 """Hadoop's own defaults in place of the settings that are tuned for tests (`start --stock`).
 
-A tuned setting can hide a fault that a newly installed Hadoop would show. The settings that remain
-are addresses and directories, those that one machine needs (one replica, a nearly full disk), log
-aggregation, and the memory checks, which are at least as strict as the defaults.
+A tuned setting can hide a fault that a newly installed Hadoop would show. The settings that still
+differ from the defaults are listed in docs/deployment/tested-platforms.md.
 """
 
 from __future__ import annotations

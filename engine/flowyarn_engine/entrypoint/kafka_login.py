@@ -8,7 +8,7 @@ from flowyarn.hadoop.security.login_contexts import includes_kafka, provide_to_k
 
 
 def install_kafka_login(configuration: Configuration) -> None:
-    """Give the keytab to the Kafka connector if `security.kerberos.login.contexts` asks for that.
+    """Pass the keytab to the Kafka connector if the login contexts include `KafkaClient`.
 
     Raises:
         ConfigurationError: If the keytab or the Kerberos configuration cannot be read.

@@ -41,7 +41,7 @@ class SafeHeaders:
     """ASGI middleware that adds browser security headers to every response.
 
     Args:
-        app: The application whose responses get the headers.
+        app: The application to wrap.
         extra: Further headers to add.
     """
 

@@ -111,7 +111,7 @@ class RelayProcess:
         }
 
     def last_failure(self) -> tuple[str, str] | None:
-        """Return the kind and description of the last failure of a broker that is still failing.
+        """Return the kind and description of the latest unresolved broker failure, or None.
 
         Raises:
             InputError: If the relay has exited.

@@ -7,7 +7,7 @@ if required, and authenticates with Kerberos. Kafka's SASL has no security layer
 only copies bytes.
 
 The relay listens on one port per broker, and replaces the broker addresses in responses with these
-ports. It is a process because a thread would wait for the task's GIL after each TLS record.
+ports. The relay is a process because a thread would wait for the task's GIL after each TLS record.
 
 The parent writes a `RelaySettings` line to stdin and reads a line with the password and the
 addresses of the bootstrap servers. Each further line requests the current failures. The relay exits
@@ -41,7 +41,7 @@ from flowyarn.hadoop.security.gssapi import GssError, Keytab, SecurityContext
 from flowyarn.system.dead_connections import detect_dead_connections
 
 _LOOPBACK: Final = "127.0.0.1"
-#: The time limits in seconds for a TCP connection, and for everything up to the authentication.
+#: The timeouts in seconds for connecting to a broker, and for connecting and authenticating.
 _CONNECT_TIMEOUT_S: Final = 10
 _SETUP_TIMEOUT_S: Final = 60
 #: The maximum size of a message before authentication. Every local user can send such messages.

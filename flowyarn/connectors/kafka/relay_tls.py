@@ -79,7 +79,7 @@ def _load_authorities(context: ssl.SSLContext, properties: Mapping[str, str]) ->
 
 
 def _client_identity(properties: Mapping[str, str]) -> bytes:
-    """Return the client's key and certificate chain as PEM, or nothing if it has none."""
+    """Return the client's key and certificate chain as PEM, or empty bytes if it has none."""
     if "ssl.keystore.location" in properties:
         from cryptography.hazmat.primitives import serialization
         from cryptography.hazmat.primitives.serialization import pkcs12

@@ -238,7 +238,7 @@ class ProducerFactory:
             name, generation = self._free_id()
         producer = self._make(name, timeout_of(generation, self._timeout_ms))
         if not self._brokers_checked:
-            # Reject brokers that are too old before a transaction begins. It could not be ended.
+            # Reject old brokers now, because a transaction that has begun could not be ended.
             self._client.describe(name)
             self._brokers_checked = True
         return InitializedProducer(name, generation, producer)

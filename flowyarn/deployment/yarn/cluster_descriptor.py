@@ -196,7 +196,7 @@ class YarnClusterDescriptor:
     def _job_manager_sizes(self) -> dict[str, int]:
         size_mib = self.specification.job_manager_mib
         check = self._prepared.virtual_memory_check.result()
-        # The JobManager rejects jobs because of this limit, so a guess is not enough.
+        # The JobManager rejects jobs because of this limit, so a NodeManager must have reported it.
         limit_mib = check.limit_mib(size_mib) if check and check.is_certain else 0
         return {"memory-mib": size_mib, "virtual-memory-mib": limit_mib}
 

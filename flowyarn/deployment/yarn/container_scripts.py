@@ -17,18 +17,18 @@ from typing import Final
 from flowyarn.deployment.yarn.skein_patch import LOOPBACK, PATCH_FILE
 from flowyarn.hadoop.container_failures import FAILED_START_SUFFIX, OUTPUT_PREFIX
 
-#: The name of `master_profile` in the JobManager's container.
+#: The file in the JobManager's container that holds the script from `master_profile`.
 PROFILE_FILE: Final = ".flowyarn-master.sh"
 #: The environment variable with Hadoop's class path on a TaskManager's node.
 CLASS_PATH_VARIABLE: Final = "FLOW_HADOOP_CLASSPATH"
 
 _FAILED_FILE: Final = ".jobmanager-failed"
-#: `-put` reads a file, because with standard input it would recreate the deleted directory of an
-#: application that has just ended.
+#: The local copy of a TaskManager's report. If `-put` read standard input instead, it would
+#: recreate the deleted directory of an application that has just ended.
 _REPORT_FILE: Final = "failed-start.txt"
 _READY_FILE: Final = ".taskmanager-ready"
 
-# YARN retains 4,096 bytes of standard error, so stack frames of Java are dropped here.
+# YARN retains 4,096 bytes of standard error, so Java stack frames are dropped here.
 _FUNCTIONS: Final = r"""
 flow_logs() {
     local directories directory name
@@ -85,7 +85,7 @@ _UPLOAD_TIMEOUT_S: Final = 60
 def master_profile(user_profile: str | None) -> str:
     """Return the script that the shell of the JobManager's container reads before it starts Java.
 
-    skein's driver fixes the container's command, so the script is passed in `BASH_ENV`.
+    skein's driver hard-codes the container's command, so the script is passed in `BASH_ENV`.
 
     Args:
         user_profile: The value of `BASH_ENV` that the user has configured, if any.
@@ -115,7 +115,7 @@ exit "$code"
 
 
 def task_manager_script(command: str, base_url: str) -> str:
-    """Return the script that runs a TaskManager and reports if it exits before it is ready.
+    """Return the script that runs a TaskManager, and uploads a report if its start fails.
 
     Args:
         command: The TaskManager's command line.

@@ -81,6 +81,6 @@ def _jvm_additions(user: Mapping[str, str]) -> dict[str, tuple[str, str]]:
             f" {_NO_SIGNAL_HANDLERS}",
         ),
         "JDK_JAVA_OPTIONS": ("", f" {_OPENS}" if user.get("JDK_JAVA_OPTIONS") else _OPENS),
-        # See `script_start` for why the other variable is not enough.
+        # A NodeManager corrupts MALLOC_ARENA_MAX (see `script_start`), so set the tunable too.
         "GLIBC_TUNABLES": (f"{arenas}:" if user.get("GLIBC_TUNABLES") else arenas, ""),
     }

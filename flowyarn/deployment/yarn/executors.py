@@ -153,11 +153,11 @@ def _per_job_rest(
     """Return a client for a new per-job cluster, whose job is already running.
 
     Args:
-        needs_client: Whether the job needs the client's heartbeats, as does a job that returns
+        needs_client: Whether the job needs the client's heartbeats, for example because it returns
             records to the client.
 
     Raises:
-        PortBlockedError: If the command cannot do without the port. The cluster is then killed.
+        PortBlockedError: If the command needs the blocked port. The cluster is then killed.
     """
     direct = cluster.rest_at(address)  # a short job may end and delete the credentials
     try:

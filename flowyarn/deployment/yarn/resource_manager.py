@@ -373,7 +373,7 @@ _CLIENT = HadoopWebClient(headers={"Accept": "application/json"})
 
 
 def daemon_settings(url: str) -> dict[str, str]:
-    """Return the configuration of the Hadoop daemon at `url`, or nothing if it is unavailable."""
+    """Return the configuration of the Hadoop daemon at `url`, or {} if it is unavailable."""
     try:
         properties = _send_request(f"{url}/conf?format=json", False, "GET", None)["properties"]
         return {entry["key"]: str(entry["value"]) for entry in properties}

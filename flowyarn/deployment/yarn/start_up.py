@@ -169,7 +169,7 @@ class StartUp:
         self._line.print_line(f"{self._cluster.application_id}: {status}")
 
     def _timeout_error(self, status: str, report: ApplicationReport | None) -> FlowyarnError:
-        # YARN never gives up if failed attempts expire faster than they occur.
+        # YARN retries indefinitely if each failed attempt expires before the next one fails.
         manager, application_id = self._cluster.resource_manager, self._cluster.application_id
         attempt = max((int(entry["id"]) for entry in manager.attempts(application_id)), default=1)
         if attempt > 1 and (text := manager.attempt_diagnostics(application_id, attempt - 1)):

@@ -21,7 +21,7 @@ from flowyarn.deployment.yarn.resource_manager import ResourceManager, daemon_se
 from flowyarn.hadoop.queue_limits import MINIMUM_ALLOCATION
 
 #: The address space that is mapped but not resident, in MiB: libraries, thread stacks and the JVM's
-#: reservations. tests/e2e/test_virtual_memory.py compares the figures with real containers.
+#: reservations. tests/e2e/test_virtual_memory.py compares these sizes with real containers.
 _JOB_MANAGER_MIB: Final = 750
 _PROGRAM_MIB: Final = 350
 _TASK_MANAGER_MIB: Final = 150
@@ -42,7 +42,7 @@ class VirtualMemoryCheck:
     Attributes:
         ratio: The virtual memory that a container may use per unit of its size.
         source: The origin of the settings, for messages.
-        is_certain: Whether a NodeManager reported the settings. Other hosts may have other files.
+        is_certain: Whether a NodeManager reported the settings. Other sources can differ.
         minimum_mib, step_mib: The scheduler's smallest container, and the size to a multiple of
             which it rounds containers up.
     """

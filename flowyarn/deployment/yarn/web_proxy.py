@@ -1,10 +1,10 @@
 """Access to a JobManager through YARN's web proxy, for clients that cannot reach the nodes.
 
-The proxy logs URLs and may use plain HTTP, so this module never gets the cluster's token. YARN
+The proxy logs URLs and may use plain HTTP, so this module never has the cluster's token. YARN
 authenticates the user instead. No redirect is followed, because an application chooses the targets.
 
-A request passes the proxy and skein's web server, and both answer with their own pages. Only a
-response with the JobManager's epoch header is a response of the JobManager.
+A request passes through the proxy and skein's web server, and either can respond with its own page.
+Only the JobManager's responses have the epoch header.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def restart_or_port_hint(url: str) -> str:
 
 
 def warn_about_port(error: ClusterUnreachableError, consequence: str) -> None:
-    """Print a warning about a failed connection that the command can do without."""
+    """Print a warning about a failed connection that does not fail the command."""
     print_to_stderr(f"warning: {error.message}; {consequence}\nHint: {error.hint}")
 
 
@@ -93,7 +93,7 @@ class WebProxy:
         self._resource_manager = resource_manager
         self._application_id = application_id
         self._client = HadoopWebClient()
-        #: The URL at which the JobManager answered the last request, or "".
+        #: The URL at which the JobManager responded to the last request, or "".
         self.url = ""
 
     @property
@@ -102,7 +102,7 @@ class WebProxy:
         return bool(self.url)
 
     def epoch(self, timeout_s: float) -> str:
-        """Return the epoch of the JobManager that answers. See `request` for the errors."""
+        """Return the epoch of the responding JobManager. See `request` for the errors."""
         return self.request("GET", "/config", timeout_s).headers[_EPOCH_HEADER]
 
     def request(self, method: str, path: str, timeout_s: float) -> Response:

@@ -208,7 +208,7 @@ class YarnCluster:
         return self.rest_at(address) if failure is None else self.reconnect()
 
     def read_only_rest(self) -> RestClient:
-        """Return a client for GET requests, which uses YARN's web proxy if it must.
+        """Return a client for GET requests, which falls back to YARN's web proxy.
 
         Raises:
             ClusterError: If the application has ended or its JobManager is not up.
@@ -224,10 +224,11 @@ class YarnCluster:
         return ProxiedRestClient(self.web_proxy, url, problem, self._timeout_s)
 
     def reconnect(self) -> RestClient:
-        """After a failed connection, return a client if another succeeds, or raise as `rest` does.
+        """Retry a failed connection and return a client, or raise the same errors as `rest`.
 
-        A firewall and a failover look the same from this machine, so the proxy is asked. It reaches
-        a new JobManager before that JobManager has published its address, hence the epochs.
+        A firewall and a failover look the same from this machine, so this method queries the proxy.
+        The proxy can reach a new JobManager that has not yet published its address. Comparing the
+        epochs detects that case.
         """
         epoch, proxy_error = None, None
         try:
@@ -297,7 +298,7 @@ class YarnCluster:
         except ClusterUnreachableError as error:
             if not self.web_proxy.has_answered:
                 raise
-            # The alternative is to kill the application, which YARN permits the same users to do.
+            # This needs no token, because YARN permits the same users to kill the application.
             warn_about_port(error, "stopping the cluster through YARN's web proxy")
             self.web_proxy.request("PUT", "/cluster", self._timeout_s)
 

@@ -1,7 +1,7 @@
-"""The `KafkaClient` login context, which gives the cluster's keytab to the Kafka connector.
+"""The `KafkaClient` login context, which passes the cluster's keytab to the Kafka connector.
 
 Flink installs its login contexts for the whole JVM. flowyarn uses environment variables, which
-slots and coordinators inherit. They do not affect how a process authenticates to Hadoop.
+slots and coordinators inherit. The keytab in these variables is not used for Hadoop.
 """
 
 from __future__ import annotations

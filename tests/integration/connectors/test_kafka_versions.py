@@ -1,4 +1,4 @@
-"""The Kafka connector with the old brokers of current Hadoop distributions."""
+"""The Kafka connector with the old broker versions that Hadoop distributions include."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Rejection of jobs for which the JobManager's container has no virtual memory left.
 
 Each job with a committing sink has its own coordinator process. These processes can reach YARN's
-virtual memory limit before its physical one. YARN would then kill the container with all of its
-jobs, and the next attempt would recover the same jobs.
+virtual memory limit before its physical limit. YARN would then kill the container with all of its
+jobs, and the next attempt would recover the same jobs and be killed again.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class AddressSpace:
     def __init__(self, limit_mib: int) -> None:
         self._limit_mib = limit_mib
         self._lock = asyncio.Lock()
-        #: The times at which the recently admitted jobs will have their full size.
+        #: The times at which the coordinators of recently admitted jobs reach their full size.
         self._grown_s: list[float] = []
 
     async def admit(self, graph: JobGraph) -> None:

@@ -509,8 +509,8 @@ class _Attempt:
         directory = ApplicationDirectory(filesystem(base), base, self._container.application_id)
         directory.create()
         if (self._container.directory / _DRIVER_JAR).exists():
-            # skein's driver tells the ApplicationMaster to delete the uploads when it exits. One
-            # that YARN has already replaced would delete the files that its successor needs.
+            # skein's driver makes the ApplicationMaster delete the uploads when it exits. An
+            # ApplicationMaster that YARN has replaced would delete its successor's files.
             staging = self._specification.staging_url
             ApplicationDirectory(filesystem(staging), staging, directory.application_id).protect()
         return directory

@@ -10,6 +10,7 @@ with its child processes. Its successor takes over the job store with a higher e
 
 skein treats every attempt as the last one, so it ends the whole application when the supervisor
 exits. To end only the attempt, the supervisor kills the JVM, which then skips its shutdown hook.
+The container's script also kills the JVM if the supervisor's exit code is not 0.
 
 The module imports only the standard library: it must stay small, and must work when the JobManager
 cannot be imported.

@@ -396,8 +396,8 @@ class Workers:
     def failed_starts(self) -> tuple[int, str]:
         """Return the number of failed starts and the latest cause, which is "" after a success.
 
-        Only failures that precede all current workers count. A bad node can fail many times while
-        a good node is still fetching the files for its first container.
+        Only failures before the oldest current worker was requested count. A bad node can fail many
+        times while a good node is still fetching the files for its first container.
         """
         counts = (worker.earlier_failures for worker in self.workers.values())
         return min(counts, default=self._failures.total), self._failures.last

@@ -1,8 +1,8 @@
 """The client's glibc, which containers use on nodes whose own glibc is too old.
 
-YARN does not report a node's glibc version, so a shell script in the environment chooses between
-the two each time Python starts. It selects the shipped glibc with arguments of the dynamic loader.
-Unlike LD_LIBRARY_PATH, these do not affect the node's programs that a job starts.
+YARN does not report a node's glibc version, so a shell script in the environment chooses a glibc
+each time Python starts. The script selects the shipped glibc with arguments to the dynamic loader.
+Unlike LD_LIBRARY_PATH, these arguments do not affect the node's programs that a job starts.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from flowyarn.system.shipped_glibc import DIRECTORY, LOADER, RUNNER
 #: The script that starts the environment's Python, relative to the environment.
 LAUNCHER: Final = "bin/start-python"
 
-#: Libraries that are loaded at startup if the loader can do so. Otherwise, a node's library whose
-#: DT_RPATH names the node's library directory would load the node's version, which does not work
-#: with another libc.
+#: Libraries that are loaded at startup if the loader supports `--preload`. Otherwise, a library
+#: whose DT_RPATH names the node's library directory would load the node's version, which does not
+#: work with another libc.
 _PRELOADED: Final = (
     "libdl.so.2", "libpthread.so.0", "libresolv.so.2", "librt.so.1", "libutil.so.1",
 )  # fmt: skip

@@ -198,8 +198,7 @@ class Containers:
     def _search(self, missing: list[str]) -> None:
         """Ask the NodeManagers for the `missing` container IDs and record the containers found.
 
-        The first search continues with the IDs after the highest container
-        found.
+        The first search continues with the IDs after the highest container found.
         """
         nodes = [
             self._node_manager(node_info.web_address)

@@ -80,7 +80,7 @@ class YarnLogs:
         self._rest = rest
         self._rest_logs: RestLogs | None = None
         self._uses_job_manager = False
-        #: Whether a node has listed a file. Until then, an unavailable node is an error.
+        #: Whether any node has listed a file. Until then, an unavailable node is an error.
         self._has_listed = False
         self._node_error: ClusterError | None = None
         self._application_id = application_id

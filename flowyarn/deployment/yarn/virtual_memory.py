@@ -105,7 +105,8 @@ class VirtualMemoryCheck:
             )
         return size_mib, (
             f"warning: YARN may kill {role}, even in the queue's largest container of {size_mib} "
-            f"MiB: {reason}. Request less memory or fewer slots, or have the ratio raised"
+            f"MiB: {reason}. Request less memory or fewer slots, or ask the cluster's "
+            "administrator to raise the ratio"
         )
 
 

@@ -161,7 +161,7 @@ class WebProxy:
             # Status 401 is the proxy's own response. The ApplicationMaster uses only status 403.
             is_forwarded = response.status == HTTPStatus.FORBIDDEN
             error_class = ProxyAccessError if is_forwarded else AuthenticationError
-            raise error_class(f"{proxy} does not admit {self._hadoop.user} ({status})")
+            raise error_class(f"{proxy} denies access to {self._hadoop.user} ({status})")
         raise ClusterUnreachableError(f"{proxy} got no response from the JobManager ({status})")
 
     def _exchange(self, method: str, url: str, timeout_s: float) -> Response:

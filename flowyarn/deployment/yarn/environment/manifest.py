@@ -96,7 +96,7 @@ class Manifest(Header, frozen=True):
             for name, version in installed.items()
             if self.packages.get(name, version) != version
         ]:
-            yield f"has other package versions: {_abbreviate(changed)}"
+            yield f"has different package versions: {_abbreviate(changed)}"
 
 
 def client_versions() -> dict[str, str]:

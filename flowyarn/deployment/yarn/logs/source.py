@@ -184,8 +184,7 @@ class YarnLogs:
                 problem,
                 detail="\n".join(filter(None, (error.message, error.detail))),
                 hint="open the NodeManagers' web port (yarn.nodemanager.webapp.address) or the "
-                "JobManager's REST port (rest.bind-port) for this machine; YARN copies the logs "
-                "to HDFS when the application ends",
+                "JobManager's REST port (rest.bind-port) for this machine",
             ) from error
         self._rest = rest
         self._report(f"{problem}; showing only the .log and .out files of running processes")

@@ -271,7 +271,7 @@ def test_logs_come_from_the_job_manager_if_nodes_are_unreachable(
     proxy.answer = lambda _: (403, {})
     with pytest.raises(ClusterError, match=f"NodeManagers at {REFUSING}") as raised:
         logs_on_node(cluster, yarn, REFUSING).poll()
-    assert "does not admit me" in str(raised.value)
+    assert "denies access to me" in str(raised.value)
 
 
 def test_logs_fail_if_the_only_node_rejects_the_user(

@@ -162,6 +162,7 @@ _TRANSIENT_ERRORS: Final = frozenset(
         "_ALL_BROKERS_DOWN",
         "_RESOLVE",
         "_WAIT_COORD",
+        "_NOENT",  # "No leaders found", which also follows a disconnection
         "_AUTHENTICATION",  # `Connection.refused` decides whether a failed login is final
         "_SSL",
         "REQUEST_TIMED_OUT",

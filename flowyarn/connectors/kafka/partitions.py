@@ -185,7 +185,7 @@ class Cluster:
         }
 
     def _offsets(self, partitions: Collection[KafkaTopicPartition], spec: OffsetSpec) -> Offsets:
-        from confluent_kafka import IsolationLevel
+        from confluent_kafka import OFFSET_INVALID, IsolationLevel, KafkaError, KafkaException
 
         level = (
             IsolationLevel.READ_COMMITTED
@@ -199,10 +199,16 @@ class Cluster:
                 isolation_level=level,
                 request_timeout=REQUEST_TIMEOUT_S,
             )
-            return {
+            offsets = {
                 KafkaTopicPartition(partition.topic, partition.partition): future.result().offset
                 for partition, future in futures.items()
             }
+            for partition, offset in offsets.items():
+                # The client returns this value, and no error, if the request to a leader fails.
+                if offset == OFFSET_INVALID:
+                    reason = f"the leader of partition {partition} did not respond"
+                    raise KafkaException(KafkaError(KafkaError._TRANSPORT, reason))
+            return offsets
 
         return self._request(f"offsets of {', '.join(map(str, sorted(partitions)))}", request)
 

@@ -1,0 +1,92 @@
+"""The real Kafka client and the real relay, with brokers that disconnect at chosen requests."""
+
+from __future__ import annotations
+
+import socketserver
+import struct
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from typing import Any
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn.connectors.kafka import kerberos
+from flowyarn.connectors.kafka.coordinators import _kafka
+from flowyarn.connectors.kafka.offsets import KafkaTopicPartition
+from flowyarn.connectors.kafka.partitions import Cluster
+from flowyarn.errors import InputError
+
+LIST_OFFSETS, METADATA, SASL_HANDSHAKE, API_VERSIONS = 2, 3, 17, 18
+PARTITION = KafkaTopicPartition("orders", 0)
+
+StartBroker = Callable[..., str]
+
+
+def response(api: int, version: int, port: int) -> Any:
+    """Return the response of a broker that leads `PARTITION` and offers no SASL mechanism."""
+    from kafka.protocol.consumer import ListOffsetsResponse
+    from kafka.protocol.sasl import SaslHandshakeResponse
+
+    if api == API_VERSIONS:
+        kind = _kafka().protocol.metadata.ApiVersionsResponse
+        maximums = {LIST_OFFSETS: 2, METADATA: 4, SASL_HANDSHAKE: 1, API_VERSIONS: 3, 36: 1}
+        apis = [(key, 0, maximum) for key, maximum in maximums.items()]
+        return kind(version=version, api_keys=[kind.ApiVersion(*entry) for entry in apis])
+    if api == METADATA:
+        kind = _kafka().protocol.metadata.MetadataResponse
+        topic = kind.MetadataResponseTopic
+        partitions = [topic.MetadataResponsePartition(partition_index=0, leader_id=1)]
+        return kind(
+            version=version,
+            brokers=[kind.MetadataResponseBroker(node_id=1, host="127.0.0.1", port=port)],
+            topics=[topic(name=PARTITION.topic, partitions=partitions)],
+        )
+    if api == LIST_OFFSETS:
+        topic = ListOffsetsResponse.ListOffsetsTopicResponse
+        partitions = [topic.ListOffsetsPartitionResponse(partition_index=0, offset=42)]
+        topics = [topic(name=PARTITION.topic, partitions=partitions)]
+        return ListOffsetsResponse(version=version, topics=topics)
+    return SaslHandshakeResponse(version=version, error_code=33, mechanisms=[])
+
+
+@pytest.fixture
+def start_broker() -> Iterator[StartBroker]:
+    """Yield a function that starts a broker, which disconnects once for each API in its list."""
+
+    def start(disconnections: list[int]) -> str:
+        class Handler(socketserver.StreamRequestHandler):
+            def handle(self) -> None:
+                with suppress(ConnectionError):
+                    while size := int.from_bytes(self.rfile.read(4)):
+                        api, version, number = struct.unpack_from(">hhi", self.rfile.read(size))
+                        if api in disconnections:
+                            disconnections.remove(api)
+                            return
+                        message = response(api, version, server.server_address[1])
+                        message.with_header(correlation_id=number)
+                        data = bytes(message.encode(header=True))
+                        self.wfile.write(len(data).to_bytes(4) + data)
+
+        server = stack.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler))
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        stack.callback(server.shutdown)
+        return f"127.0.0.1:{server.server_address[1]}"
+
+    _kafka()
+    with ExitStack() as stack:
+        stack.callback(kerberos.close_relays)
+        yield start
+
+
+def test_offset_lookup_is_repeated_after_a_disconnection(start_broker: StartBroker) -> None:
+    cluster = Cluster({"bootstrap.servers": start_broker([LIST_OFFSETS])}, DEADLINE_S)
+    assert cluster.latest([PARTITION]) == {PARTITION: 42}
+
+
+def test_offset_lookup_fails_if_the_leader_never_responds(start_broker: StartBroker) -> None:
+    cluster = Cluster({"bootstrap.servers": start_broker([LIST_OFFSETS] * 100)}, 0)
+    with pytest.raises(InputError, match="the leader of partition orders-0 did not respond"):
+        cluster.at_time([PARTITION], 1)

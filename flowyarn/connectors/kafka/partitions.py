@@ -319,10 +319,10 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
 
     def _discover_splits(self) -> list[KafkaPartitionSplit]:
         """Return splits for newly discovered partitions. Runs on a background thread."""
-        if self._cluster is None:
-            self._cluster = self._connect()
-        cluster = self._cluster
+        # A client that fails is replaced. It would never recover if its Kerberos relay has exited.
+        cluster, self._cluster = self._cluster or self._connect(), None
         new = sorted(cluster.partitions(self._subscription) - self._discovered)
+        self._cluster = cluster
         if not new:
             return []
         starting = (

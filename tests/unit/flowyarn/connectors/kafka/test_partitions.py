@@ -250,3 +250,24 @@ def test_subtask_without_partition_warns_only_if_it_stalls_event_time(
     assert caplog.text.count("1 of 2 source subtasks have no partition") == warns
     enumerator(context, cluster, stopping=stopping, restored=kafka_enumerator.snapshot_state(1))
     assert caplog.text.count("with_idleness") == 2 * warns
+
+
+def test_discovery_replaces_a_client_that_fails() -> None:
+    context, first = Context(), Cluster(a0=(0, 9))
+    clusters = iter([first, Cluster(a0=(0, 9), a1=(0, 9))])
+    kafka_enumerator = KafkaEnumerator(
+        context,  # type: ignore[arg-type]
+        lambda: next(clusters),
+        Subscription(topics=("a",)),
+        KafkaOffsetsInitializer.earliest(),
+        None,
+        1_000,
+    )
+    kafka_enumerator.start()
+    join(context, kafka_enumerator, 0, 1)
+    assert context.look is not None
+    context.look()
+    first.error = InputError("the relay has exited")
+    context.look()
+    context.look()
+    assert len(context.assigned) == 2

@@ -87,8 +87,9 @@ def _report_with_cause(
     from confluent_kafka import KafkaError
 
     is_about_relay = error.name() in ("_TRANSPORT", "_ALL_BROKERS_DOWN", "_AUTHENTICATION")
-    if is_about_relay and not error.fatal() and (failure := relay.last_failure()):
-        error = KafkaError(getattr(KafkaError, failure[0]), failure[1])
+    if is_about_relay and not error.fatal():
+        kind, text = relay.cause(error.name(), error.str())
+        error = KafkaError(getattr(KafkaError, kind), text)
     report(error)
 
 
@@ -105,6 +106,7 @@ class Connection:
     def __init__(self, properties: Mapping[str, str]) -> None:
         self.address = properties.get("bootstrap.servers", "")
         self._user = properties.get("sasl.username")
+        self._properties = properties
         self._uses_kerberos = uses_kerberos(properties)
         self.last: KafkaError | None = None
         self._log_at = 0.0
@@ -126,6 +128,10 @@ class Connection:
         """Build the user-facing error for a failed connection to the cluster."""
         cause = self.last or error
         name, text = cause.name(), _text(cause)
+        # While another broker is reachable, the client does not report the relay's disconnections.
+        is_unexplained = self._uses_kerberos and self.last is None
+        if is_unexplained and (failure := relay_for(self._properties).last_failure()):
+            name, text = failure.kind, str(failure)
         if name in ("_AUTHENTICATION", "SASL_AUTHENTICATION_FAILED"):
             if self._uses_kerberos:
                 return InputError(

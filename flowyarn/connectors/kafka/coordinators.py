@@ -189,7 +189,7 @@ class KafkaCoordinators:
         except (errors.RetriableError, OSError) as error:
             self.close()  # the next attempt looks up the coordinator again
             failure = uses_kerberos(self._settings) and relay_for(self._settings).last_failure()
-            reason = failure[1] if failure else f"{type(error).__name__}: {error}"
+            reason = str(failure) if failure else f"{type(error).__name__}: {error}"
             raise Unavailable(reason) from error
 
     def _connected(self) -> Any:

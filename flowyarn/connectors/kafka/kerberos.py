@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import atexit
 import json
+import logging
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -14,10 +16,17 @@ from pathlib import Path
 from typing import Any, Final
 
 import flowyarn
-from flowyarn.connectors.kafka.relay_settings import USER, RelaySettings
+from flowyarn.connectors.kafka.relay_settings import (
+    FAILURE_RETENTION_S,
+    USER,
+    Failure,
+    RelaySettings,
+)
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.hadoop.security.login_contexts import KEYTAB_VARIABLE, PRINCIPAL_VARIABLE
 from flowyarn.system.shipped_glibc import on_same_glibc
+
+logger = logging.getLogger(__name__)
 
 KEYTAB: Final = "sasl.kerberos.keytab"
 PRINCIPAL: Final = "sasl.kerberos.principal"
@@ -29,6 +38,7 @@ LOGIN_HINT: Final = (
     f"security.kerberos.krb5-conf.path and the property {SERVICE}"
 )
 
+_LOCAL_ADDRESS: Final = re.compile(r"127\.0\.0\.1:\d+")
 _TLS_PREFIXES: Final = ("ssl.", "enable.ssl.")
 #: The environment variables that select a relay's realm and credentials.
 _VARIABLES: Final = ("KRB5_CONFIG", "KRB5CCNAME", "KRB5_CLIENT_KTNAME")
@@ -85,6 +95,7 @@ class RelayProcess:
 
     def __init__(self, settings: RelaySettings) -> None:
         self._lock = threading.Lock()
+        self._closed = threading.Event()
         python = on_same_glibc(sys.executable)  # the shipped Kerberos library may need it
         self._process = subprocess.Popen(
             [*python, "-P", "-c", _PROGRAM, Path(flowyarn.__file__).parents[1]],
@@ -92,6 +103,7 @@ class RelayProcess:
             stdout=subprocess.PIPE,
         )
         self._password, self._servers = self._request(settings._asdict())
+        threading.Thread(target=self._log_failures, name="kafka-relay", daemon=True).start()
 
     @property
     def is_running(self) -> bool:
@@ -110,17 +122,42 @@ class RelayProcess:
             "sasl.password": self._password,
         }
 
-    def last_failure(self) -> tuple[str, str] | None:
-        """Return the kind and description of the latest unresolved broker failure, or None.
+    def last_failure(self) -> Failure | None:
+        """Return the most recent failure of a broker that is still failing.
 
         Raises:
             InputError: If the relay has exited.
         """
-        failures = self._request(None)
-        return tuple(failures[-1]) if failures else None
+        failures = self._status()[1]
+        return failures[-1] if failures else None
+
+    def cause(self, kind: str, text: str) -> tuple[str, str]:
+        """Return the kind and description of a client's connection error, in terms of the broker.
+
+        Raises:
+            InputError: If the relay has exited.
+        """
+        brokers, failures = self._status()
+        if (match := _LOCAL_ADDRESS.search(text)) and (broker := brokers.get(match[0])):
+            # Another broker's failure could turn a temporary error into a final one.
+            failures = [failure for failure in failures if failure.broker == broker]
+            text = text.replace(match[0], broker)
+        return (failures[-1].kind, str(failures[-1])) if failures else (kind, text)
+
+    def _status(self) -> tuple[dict[str, str], list[Failure]]:
+        brokers, failures = self._request(None)
+        return brokers, [Failure(*failure) for failure in failures]
+
+    def _log_failures(self) -> None:
+        """Log the failures, because a client sees only a disconnection and may not report it."""
+        with suppress(InputError):  # the clients report that the relay has exited
+            while not self._closed.wait(FAILURE_RETENTION_S):
+                for failure in self._status()[1]:
+                    logger.warning("Cannot connect to the Kafka broker %s", failure)
 
     def close(self) -> None:
         """Stop the relay, which disconnects its clients."""
+        self._closed.set()
         with self._lock, suppress(BrokenPipeError), self._process:
             self._process.kill()
 

@@ -10,7 +10,7 @@ The relay listens on one port per broker, and replaces the broker addresses in r
 ports. The relay is a process because a thread would wait for the task's GIL after each TLS record.
 
 The parent writes a `RelaySettings` line to stdin and reads a line with the password and the
-addresses of the bootstrap servers. Each further line requests the current failures. The relay exits
+addresses of the bootstrap servers. Each further line requests `Relay.status`. The relay exits
 at the end of stdin. See `kerberos.py` for the parent's side.
 """
 
@@ -26,6 +26,7 @@ import ssl
 import struct
 import sys
 import threading
+import time
 from asyncio import StreamReader, StreamWriter
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
@@ -35,7 +36,15 @@ from typing import Final
 
 from flowyarn.connectors.kafka import relay_protocol as protocol
 from flowyarn.connectors.kafka.relay_protocol import Address, Request
-from flowyarn.connectors.kafka.relay_settings import LOGIN, TLS, TRANSPORT, USER, RelaySettings
+from flowyarn.connectors.kafka.relay_settings import (
+    FAILURE_RETENTION_S,
+    LOGIN,
+    TLS,
+    TRANSPORT,
+    USER,
+    Failure,
+    RelaySettings,
+)
 from flowyarn.connectors.kafka.relay_tls import tls_context
 from flowyarn.hadoop.security.gssapi import GssError, Keytab, SecurityContext
 from flowyarn.system.dead_connections import detect_dead_connections
@@ -66,13 +75,12 @@ class Relay:
 
     Attributes:
         password: The password that clients must present.
-        failures: The kind and the description of the last failure per broker, oldest first. A
-            successful connection removes its broker's entry.
     """
 
     def __init__(self, settings: RelaySettings) -> None:
         self.password = secrets.token_hex(16)
-        self.failures: dict[Address, tuple[str, str]] = {}
+        #: The time of the last failure per broker, and that failure. A login removes the entry.
+        self._failures: dict[Address, tuple[float, Failure]] = {}
         self._settings = settings
         self._connections: set[asyncio.Task[None]] = set()
         self._listeners: dict[Address, asyncio.Server] = {}
@@ -96,7 +104,13 @@ class Relay:
                 self._listeners[broker] = await asyncio.start_server(
                     partial(self._accept, broker), _LOOPBACK, 0, limit=_CHUNK_BYTES
                 )
-        return Address(_LOOPBACK, self._listeners[broker].sockets[0].getsockname()[1])
+        return _address_of(self._listeners[broker])
+
+    def status(self) -> tuple[dict[str, str], list[Failure]]:
+        """Return the brokers by their local addresses, and the recent failures, oldest first."""
+        brokers = {str(_address_of(server)): str(key) for key, server in self._listeners.items()}
+        since = time.monotonic() - FAILURE_RETENTION_S
+        return brokers, [failure for at, failure in sorted(self._failures.values()) if at > since]
 
     def _accept(self, broker: Address, reader: StreamReader, writer: StreamWriter) -> None:
         task = asyncio.create_task(self._serve(broker, reader, writer))
@@ -121,15 +135,14 @@ class Relay:
                 self._record(broker, TRANSPORT, "the connection attempt timed out")
             except (EOFError, struct.error):
                 self._record(broker, TRANSPORT, "the broker ended the connection before the login")
-            except OSError as error:
-                self._record(broker, TRANSPORT, str(error))
+            except (OSError, UnicodeError) as error:  # the second is for an invalid host name
+                self._record(broker, TRANSPORT, str(error) or "the broker ended the connection")
             else:
-                self.failures.pop(broker, None)
+                self._failures.pop(broker, None)
                 await self._forward((reader, writer), upstream)
 
-    def _record(self, broker: Address, kind: str, text: str) -> None:
-        self.failures.pop(broker, None)
-        self.failures[broker] = kind, f"{broker}: {text}"
+    def _record(self, broker: Address, kind: str, reason: str) -> None:
+        self._failures[broker] = time.monotonic(), Failure(str(broker), kind, reason)
 
     async def _connect(self, broker: Address) -> _Stream:
         async with asyncio.timeout(_CONNECT_TIMEOUT_S):
@@ -219,6 +232,10 @@ class Relay:
                 tasks.create_task(forward_responses())
 
 
+def _address_of(listener: asyncio.Server) -> Address:
+    return Address(_LOOPBACK, listener.sockets[0].getsockname()[1])
+
+
 async def _copy(start: bytes, source: StreamReader, target: StreamWriter) -> None:
     """Copy a message whose first bytes were already read, without buffering all of it."""
     remaining = 4 + int.from_bytes(start[:4]) - len(start)
@@ -261,7 +278,7 @@ async def _run(settings: RelaySettings) -> None:
 
     def read_requests() -> None:
         for _ in sys.stdin:
-            loop.call_soon_threadsafe(lambda: respond(list(relay.failures.values())))
+            loop.call_soon_threadsafe(lambda: respond(relay.status()))
         os._exit(0)  # without waiting for a thread that waits for the KDC
 
     respond([relay.password, ",".join(map(str, servers))])

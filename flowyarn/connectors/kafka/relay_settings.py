@@ -10,6 +10,24 @@ USER: Final = "relay"
 LOGIN: Final = "_AUTHENTICATION"
 TLS: Final = "_SSL"
 TRANSPORT: Final = "_TRANSPORT"
+#: The time in seconds for which a relay reports a failure. Clients may never use the broker again.
+FAILURE_RETENTION_S: Final = 30
+
+
+class Failure(NamedTuple):
+    """A failed connection attempt.
+
+    Attributes:
+        broker: The broker's address, as "host:port".
+        kind: `LOGIN`, `TLS` or `TRANSPORT`.
+    """
+
+    broker: str
+    kind: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.broker}: {self.reason}"
 
 
 class RelaySettings(NamedTuple):

@@ -10,9 +10,12 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 import pytest
+from confluent_kafka.admin import AdminClient
 from deadline import DEADLINE_S
+from processes import await_condition
 
 from flowyarn.connectors.kafka import kerberos
+from flowyarn.connectors.kafka.client import make_client
 from flowyarn.connectors.kafka.coordinators import _kafka
 from flowyarn.connectors.kafka.offsets import KafkaTopicPartition
 from flowyarn.connectors.kafka.partitions import Cluster
@@ -81,6 +84,10 @@ def start_broker() -> Iterator[StartBroker]:
         yield start
 
 
+def with_kerberos(*servers: str) -> dict[str, str]:
+    return {"bootstrap.servers": ",".join(servers), "security.protocol": "SASL_PLAINTEXT"}
+
+
 def test_offset_lookup_is_repeated_after_a_disconnection(start_broker: StartBroker) -> None:
     cluster = Cluster({"bootstrap.servers": start_broker([LIST_OFFSETS])}, DEADLINE_S)
     assert cluster.latest([PARTITION]) == {PARTITION: 42}
@@ -90,3 +97,28 @@ def test_offset_lookup_fails_if_the_leader_never_responds(start_broker: StartBro
     cluster = Cluster({"bootstrap.servers": start_broker([LIST_OFFSETS] * 100)}, 0)
     with pytest.raises(InputError, match="the leader of partition orders-0 did not respond"):
         cluster.at_time([PARTITION], 1)
+
+
+def test_relay_attributes_a_failure_only_to_its_broker(start_broker: StartBroker) -> None:
+    rejecting, other = start_broker([]), "other.example.com:9092"
+    relay = kerberos.relay_for(with_kerberos(rejecting, other))
+    settings = relay.client_settings({"log_level": 0})
+    to_rejecting, to_other = settings["bootstrap.servers"].split(",")
+    admin = AdminClient({**settings, "bootstrap.servers": to_rejecting})
+    await_condition(lambda: admin.poll(0) >= 0 and relay.last_failure() is not None)
+    kind, text = relay.cause("_TRANSPORT", f"{to_rejecting}/1: Disconnected")
+    assert (kind, text.partition(": ")[0]) == ("_AUTHENTICATION", rejecting)
+    cause = relay.cause("_TRANSPORT", f"{to_other}/2: Disconnected")
+    assert cause == ("_TRANSPORT", f"{other}/2: Disconnected")
+
+
+@pytest.mark.parametrize("server", ["127.0.0.1:1", "empty..label:9092"])
+def test_relay_failure_is_logged_without_a_report_from_the_client(
+    server: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(kerberos, "FAILURE_RETENTION_S", 0.05)
+    with ExitStack() as stack:
+        stack.callback(kerberos.close_relays)
+        admin = make_client(AdminClient, with_kerberos(server))
+        message = f"Cannot connect to the Kafka broker {server}: "
+        await_condition(lambda: admin.poll(0) >= 0 and message in caplog.text)

@@ -15,11 +15,13 @@ import os
 import sys
 import tempfile
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from flowyarn.client.job import build_job
-from flowyarn.errors import FlowyarnError, ProgramError
+from flowyarn.common.configuration import Configuration
+from flowyarn.errors import ConfigurationError, FlowyarnError, ProgramError
 from flowyarn.system.error_text import describe
 from flowyarn.system.read_only import enter_read_only_mode
 from flowyarn.system.standard_streams import print_to_stderr
@@ -44,6 +46,7 @@ def rehearse_pipeline(pipeline: Pipeline) -> None:
 
 
 def _rehearse(spec: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], bytes]) -> None:
+    from flowyarn_engine.entrypoint.kafka_login import install_kafka_login
     from flowyarn_engine.entrypoint.minicluster import MiniCluster
 
     if graph.environment.archives and not spec.job_file:
@@ -53,6 +56,9 @@ def _rehearse(spec: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], b
         )
     ends_file = Path(spec.ends_file)
     ends = json.loads(ends_file.read_text()) if ends_file.exists() else {}
+    # This process asks Kafka for the end offsets. Without the keytab, it uses the ticket cache.
+    with suppress(ConfigurationError):
+        install_kafka_login(Configuration(dict(graph.configuration)))
     built = RehearsedJob(spec, graph, load_blob, ends).job()
     ends_file.write_text(json.dumps(ends))
     if spec.job_file:

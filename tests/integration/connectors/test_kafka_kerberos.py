@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import psutil
 import pytest
+from commands import flow
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 from deadline import DEADLINE_S
@@ -189,3 +190,20 @@ def test_client_fails_if_its_relay_exits_and_the_next_client_gets_a_new_relay(
     with pytest.raises(InputError, match="has exited with code -9"):
         await_condition(lambda: bool(producer.poll()))  # type: ignore[func-returns-value]
     assert cluster_id(secured.settings())
+
+
+@pytest.mark.extended
+def test_rehearsal_looks_up_the_end_offsets_with_the_keytab(
+    secured: Secured, tmp_path: Path
+) -> None:
+    topic, program = secured.server.new_topic(), tmp_path / "job.sql"
+    secured.server.write(topic, ['{"id": 1}'])
+    properties = "".join(f", 'properties.{k}' = '{v}'" for k, v in secured.properties.items())
+    program.write_text(
+        "CREATE TABLE events (id INT) WITH ('connector' = 'kafka', 'format' = 'json', "
+        f"'topic' = '{topic}', 'scan.startup.mode' = 'earliest-offset'{properties});"
+        "CREATE TABLE copies (id INT) WITH ('connector' = 'blackhole');"
+        "INSERT INTO copies SELECT * FROM events;"
+    )
+    options = [f"-D{key}={value}" for key, value in keytab_options(secured.realm).items()]
+    assert "0 changed" in flow("rehearse", *options, "--against", program, program)

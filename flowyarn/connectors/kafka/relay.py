@@ -31,6 +31,7 @@ from asyncio import StreamReader, StreamWriter
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from typing import Final
 
@@ -53,6 +54,8 @@ _LOOPBACK: Final = "127.0.0.1"
 #: The timeouts in seconds for connecting to a broker, and for connecting and authenticating.
 _CONNECT_TIMEOUT_S: Final = 10
 _SETUP_TIMEOUT_S: Final = 60
+#: The minimum interval in seconds at which rejected logins make the relay discard its tickets.
+_DISCARD_INTERVAL_S: Final = 30
 #: The maximum size of a message before authentication. Every local user can send such messages.
 _SETUP_BYTES_MAX: Final = 1 << 16
 _CHUNK_BYTES: Final = 1 << 18
@@ -88,6 +91,7 @@ class Relay:
         # MIT Kerberos obtains a new ticket when half of the old ticket's lifetime has passed. That
         # clears the cache, so a single thread makes all calls.
         self._kerberos_thread = ThreadPoolExecutor(1)
+        self._discard_at = 0.0
         self._keytab = None
         if settings.keytab:
             self._keytab = Keytab(settings.keytab, settings.principal, "kafka", cache_type="MEMORY")
@@ -176,6 +180,7 @@ class Relay:
             response = await _exchange(upstream, protocol.authenticate_request(token))
             reason, challenge = protocol.parse_authenticate_response(response)
             if reason:
+                self._discard_tickets()
                 raise _LoginError(reason)
             return challenge
 
@@ -196,6 +201,12 @@ class Relay:
             raise _LoginError(f"{self._describe_credentials()}: {error}") from error
         finally:
             self._kerberos_thread.submit(context.close)
+
+    def _discard_tickets(self) -> None:
+        """Switch to an empty cache, because a broker with a new key rejects its earlier tickets."""
+        if self._keytab is not None and time.monotonic() >= self._discard_at:
+            self._discard_at = time.monotonic() + _DISCARD_INTERVAL_S
+            self._keytab = replace(self._keytab, cache=secrets.token_hex(8))
 
     def _describe_credentials(self) -> str:
         if self._keytab is None:

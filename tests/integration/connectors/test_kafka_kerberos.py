@@ -6,7 +6,7 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -207,3 +207,16 @@ def test_rehearsal_looks_up_the_end_offsets_with_the_keytab(
     )
     options = [f"-D{key}={value}" for key, value in keytab_options(secured.realm).items()]
     assert "0 changed" in flow("rehearse", *options, "--against", program, program)
+
+
+@pytest.mark.extended
+def test_relay_gets_a_new_ticket_after_the_broker_key_changes(secured: Secured) -> None:
+    expected = cluster_id(secured.settings())
+    keytab = secured.realm / "kafka.keytab"
+    keytab.write_bytes(keytab.read_bytes()[:2])  # keep only the header, and the file's owner
+    kadmin = ["/usr/sbin/kadmin.local", "-p", "flow", "ktadd", "-k", str(keytab), "kafka/127.0.0.1"]
+    profile = {"KRB5_KDC_PROFILE": str(secured.realm / "kdc.conf")}
+    subprocess.run(kadmin, env=os.environ | profile, check=True)
+    with suppress(InputError):  # the first attempt uses the old ticket
+        cluster_id(secured.settings())
+    assert cluster_id(secured.settings()) == expected

@@ -44,10 +44,14 @@ def test_source_and_at_least_once_sink_lose_nothing_in_a_crash(
     assert server.committed(copy.input, copy.input)[0] > 0
 
 
-def test_exactly_once_sink_is_rejected_before_it_writes(broker: Broker, tmp_path: Path) -> None:
-    server, _ = broker
+@pytest.mark.parametrize("uses_kerberos", [False, True], ids=["plaintext", "Kerberos"])
+def test_exactly_once_sink_is_rejected_before_it_writes(
+    broker: Broker, realm: Path, uses_kerberos: bool, tmp_path: Path
+) -> None:
+    server, kerberos = broker
+    properties = kerberos if uses_kerberos else {"bootstrap.servers": server.address}
     copy = Copy(server, tmp_path)
-    ran = run_locally(copy.arguments({"bootstrap.servers": server.address}, restarts=10_000))
+    ran = run_locally(copy.arguments(properties, options=keytab_options(realm), restarts=10_000))
     assert "exactly-once writes require Kafka 3.0 or later" in ran.stderr
     assert "at-least-once" in ran.stderr
     server.write(copy.output, ["first"])

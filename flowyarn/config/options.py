@@ -1237,6 +1237,11 @@ KERBEROS_CONTEXTS: ConfigOption[str | None] = _option(
     "connector logs in with the keytab, and on YARN the keytab is shipped to the TaskManagers. "
     "Other contexts are ignored with a warning.",
 )
+KERBEROS_TICKET_CACHE: ConfigOption[bool] = _option(
+    "security.kerberos.login.use-ticket-cache", _BOOLEAN, True,
+    description="Whether the login context `KafkaClient` uses the user's ticket cache if there is "
+    "no keytab. If false, that context requires a keytab.",
+)
 KERBEROS_CONF: ConfigOption[str | None] = _option(
     "security.kerberos.krb5-conf.path", _STRING, None,
     description="Path of the Kerberos configuration file, if it is not /etc/krb5.conf. On YARN, "

@@ -11,11 +11,13 @@ def install_kafka_login(configuration: Configuration) -> None:
     """Pass the keytab to the Kafka connector if the login contexts include `KafkaClient`.
 
     Raises:
-        ConfigurationError: If the keytab or the Kerberos configuration cannot be read.
+        ConfigurationError: If the keytab or the Kerberos configuration cannot be read, or a
+            required keytab is not configured.
     """
     if includes_kafka(configuration.get(options.KERBEROS_CONTEXTS)):
         provide_to_kafka(
             configuration.get(options.KERBEROS_KEYTAB),
             configuration.get(options.KERBEROS_PRINCIPAL),
             configuration.get(options.KERBEROS_CONF),
+            requires_keytab=not configuration.get(options.KERBEROS_TICKET_CACHE),
         )

@@ -41,18 +41,27 @@ def require_readable(*paths: str | None) -> None:
             )
 
 
-def provide_to_kafka(keytab: str | None, principal: str | None, conf: str | None) -> None:
+def provide_to_kafka(
+    keytab: str | None, principal: str | None, conf: str | None, *, requires_keytab: bool
+) -> None:
     """Make the Kafka clients of this process and its future children log in with a keytab.
 
     Args:
         keytab: The path of the keytab, or None to use the keytab that YARN shipped, if any.
         principal: The principal in the keytab, or None for the first principal.
         conf: The path of krb5.conf, or None to use KRB5_CONFIG or the system's file.
+        requires_keytab: Whether the user's ticket cache must not be used instead.
 
     Raises:
-        ConfigurationError: If a file is missing or unreadable.
+        ConfigurationError: If a file is missing or unreadable, or there is no required keytab.
     """
     require_readable(keytab, conf)
+    if requires_keytab and not (keytab or os.environ.get(KEYTAB_VARIABLE)):
+        raise ConfigurationError(
+            f"the login context {_KAFKA} has neither a keytab nor a ticket cache",
+            hint="set security.kerberos.login.keytab, or remove "
+            "security.kerberos.login.use-ticket-cache",
+        )
     if conf:
         os.environ["KRB5_CONFIG"] = os.path.abspath(conf)
     if keytab:

@@ -89,10 +89,6 @@ def test_unsupported_feature_is_accepted_if_disabled():
             check({key: "true"})
 
 
-def test_use_of_the_kerberos_ticket_cache_is_accepted():
-    assert check({"security.kerberos.login.use-ticket-cache": "true"}) == ({}, [])
-
-
 @pytest.mark.parametrize(
     ("key", "value"),
     [("parallelism.default", "many"), ("parallelism.default", "0"),

@@ -531,6 +531,8 @@ def with_a_past(manager: JobManager) -> Any:
         point = VertexPoint(100.0 * minute, 0.5, 0.0, lag=2000.0 * minute)
         vertices = {vertex_id("source"): VertexPoint() if minute == 27 else point}
         master.trend.points.append(Point(at_ms, vertices, CheckpointPoint(at_ms, 250, 3 << 20)))
+    # The JobManager would add a sample after ten seconds, which shifts the selection in a chart.
+    master.trend.add = lambda *_: None
     return create_app(manager, Configuration(), token=None)
 
 

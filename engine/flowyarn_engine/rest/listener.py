@@ -3,7 +3,7 @@
 An unauthenticated client must not be able to lock out other clients. Request headers must arrive
 within a timeout, request bodies and responses must not stall, and the number of connections is
 limited. When the limit is exceeded, the server closes the oldest connection that is waiting for its
-client to send a request or read a response.
+client to send a request or read a response, or whose client has queued further requests.
 """
 
 from __future__ import annotations
@@ -258,13 +258,15 @@ class TimeoutProtocol(H11Protocol):
     def _unread_bytes(self) -> int:
         return self.transport.get_write_buffer_size()
 
+    def _is_evictable(self) -> bool:
+        if self._unread_bytes() or not self._is_answering():
+            return True
+        # With pipelined requests, a client could keep the server answering indefinitely.
+        return not self.cycle.more_body and bool(self.conn.trailing_data[0])
+
     def _make_room(self) -> None:
-        others = cast("set[TimeoutProtocol]", self.connections)
-        waiting = [
-            other
-            for other in others
-            if other is not self and (other._unread_bytes() or not other._is_answering())
-        ]
-        victim = min(waiting, key=lambda connection: connection._opened_s, default=self)
+        others = cast("set[TimeoutProtocol]", self.connections) - {self}
+        evictable = [other for other in others if other._is_evictable()]
+        victim = min(evictable, key=lambda connection: connection._opened_s, default=self)
         self.connections.discard(victim)
         victim.transport.abort()

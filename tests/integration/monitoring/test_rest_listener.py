@@ -28,7 +28,15 @@ LARGE = b"x" * (32 << 20)
 
 
 async def echo(scope: Scope, receive: Receive, send: Send) -> None:
-    """Serve the body length at /read, 12 KiB at /page, 32 MiB at /large, and "hello" elsewhere."""
+    """Serve the body length at /read, 12 KiB at /page, 32 MiB at /large, and "hello" elsewhere.
+
+    The response at /stream does not end until the connection is closed.
+    """
+    if scope["path"] == "/stream":
+        await send({"type": "http.response.start", "status": 200})
+        while (await receive())["type"] != "http.disconnect":
+            pass
+        return
     answer: Response = PlainTextResponse("hello")
     if scope["path"] == "/read":
         answer = PlainTextResponse(str(len(await Request(scope, receive).body())))
@@ -160,19 +168,23 @@ def test_server_disconnects_client_that_does_not_read_response(port: int) -> Non
 def test_pipelining_clients_that_never_read_do_not_block_other_clients(port: int) -> None:
     """Each response is small, but is queued until the previous responses are read."""
     many = b"GET /page HTTP/1.1\r\nHost: x\r\n\r\n" * 400
-    connections = []
-    for _ in range(8):
-        connection = socket.socket()
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-        connection.connect(("127.0.0.1", port))
-        connection.sendall(many)
-        connections.append(connection)
-    assert ask(port).endswith(b"hello")
-    try:
-        await_condition(lambda: not any(map(_is_open, connections)))
-    finally:
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(socket.socket()) for _ in range(8)]
         for connection in connections:
-            connection.close()
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            connection.connect(("127.0.0.1", port))
+            connection.sendall(many)
+        assert ask(port).endswith(b"hello")
+        await_condition(lambda: not any(map(_is_open, connections)))
+
+
+def test_pipelining_clients_that_are_being_answered_do_not_block_other_clients(port: int) -> None:
+    requests = b"GET /stream HTTP/1.1\r\nHost: x\r\n\r\n" * 2
+    with contextlib.ExitStack() as stack:
+        for _ in range(8):
+            connection = stack.enter_context(connect(port, requests))
+            assert connection.recv(1000).startswith(b"HTTP/1.1 200")
+        assert ask(port).endswith(b"hello")
 
 
 def _is_open(connection: socket.socket) -> bool:

@@ -101,6 +101,10 @@ def test_session_per_job_cluster_recovery_and_logs(
     ledger = Ledger(user, sizes=())
     ledger.run()
     ledger.make_progress()
+    # The ApplicationMaster's argument is the application's directory if skein's JVM has submitted.
+    is_rest = not platform.startswith("2.")
+    argument = ledger.process(JVM).cmdline()[-1]
+    assert argument.endswith(ledger.application_id + ("/unused" if is_rest else "")), argument
     ledger.survive(JVM)
     assert len(user.hadoop.attempts(ledger.application_id)) == 2
     ledger.finish()

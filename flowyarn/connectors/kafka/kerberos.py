@@ -99,6 +99,7 @@ class RelayProcess:
         python = on_same_glibc(sys.executable)  # the shipped Kerberos library may need it
         self._process = subprocess.Popen(
             [*python, "-P", "-c", _PROGRAM, Path(flowyarn.__file__).parents[1]],
+            env={**os.environ, "LC_ALL": "C"},  # saves virtual memory, see `system.c_locale`
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )

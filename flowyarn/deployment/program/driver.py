@@ -28,6 +28,7 @@ from flowyarn.deployment.program.runner import (
     start_program,
 )
 from flowyarn.errors import FlowyarnError, JobError, ProgramError
+from flowyarn.system.c_locale import restore_locale_variables
 from flowyarn.system.error_text import add_program_location, describe, program_traceback
 from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
 from flowyarn.system.standard_streams import print_to_stderr
@@ -44,6 +45,7 @@ EXIT_INTERRUPTED = 130
 def main() -> int:
     """Run the program specified by FLOWYARN_PROGRAM and return the exit code."""
     command = end_with_parent()
+    restore_locale_variables()
     enter_read_only_mode_if_requested()
     context = get_context()
     os.environ.pop(CONTEXT_VARIABLE, None)

@@ -16,6 +16,7 @@ from typing import Final
 
 from flowyarn.deployment.yarn.skein_patch import LOOPBACK, PATCH_FILE
 from flowyarn.hadoop.container_failures import FAILED_START_SUFFIX, OUTPUT_PREFIX
+from flowyarn.system.c_locale import C_LOCALE_VARIABLE
 
 #: The file in the JobManager's container that holds the script from `master_profile`.
 PROFILE_FILE: Final = ".flowyarn-master.sh"
@@ -123,13 +124,14 @@ def task_manager_script(command: str, base_url: str) -> str:
     """
     report_url = f'{shlex.quote(base_url)}"/$SKEIN_APPLICATION_ID/$FLOW_TM_ID{FAILED_START_SUFFIX}"'
     # Standard error is redirected because the shell would overwrite the start of taskmanager.log.
+    # In the C locale, Java would corrupt a URL with non-ASCII characters.
     return f"""{_FUNCTIONS}
 (umask 027 && : >>"${{LOG_DIRS%%,*}}/taskmanager.err")
 exec 2>>"${{LOG_DIRS%%,*}}/taskmanager.err"
 FLOW_READY_FILE="$PWD/{_READY_FILE}" {command}
 code=$?
 if [ "$code" -ne 0 ] && [ ! -e {_READY_FILE} ]; then
-    unset JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS
+    unset JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS ${{{C_LOCALE_VARIABLE}:+LC_ALL}}
     {{ flow_logs taskmanager.err; flow_check_node; echo "exit code $code"; }} >{_REPORT_FILE}
     MALLOC_ARENA_MAX=1 timeout {_UPLOAD_TIMEOUT_S} "${{JAVA_HOME:+$JAVA_HOME/bin/}}java" \\
         {_JAVA_OPTIONS} -cp "${CLASS_PATH_VARIABLE}" \\

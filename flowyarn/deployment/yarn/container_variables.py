@@ -12,6 +12,8 @@ import shlex
 from collections.abc import Mapping
 from typing import Final
 
+from flowyarn.system.c_locale import c_locale_variables
+
 #: Options for mostly idle JVMs: less compilation, and class data sharing.
 LIGHTWEIGHT_JAVA_OPTIONS: Final = "-XX:TieredStopAtLevel=1 -XX:-UsePerfData -Xshare:auto"
 SERIAL_GC: Final = "-XX:+UseSerialGC"
@@ -40,6 +42,7 @@ def python_variables(user: Mapping[str, str]) -> dict[str, str]:
         "OPENBLAS_NUM_THREADS": user.get("OMP_NUM_THREADS", "1"),
         # The clients of HDFS, Delta Lake and Iceberg start one thread per core.
         "TOKIO_WORKER_THREADS": "2",
+        **c_locale_variables(user),
         **user,
     }
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from flowyarn.errors import InputError
 from flowyarn.hadoop.application_directory import SHIPPED_VARIABLE
 from flowyarn.pyflink_names import stand_in_for_pyflink
+from flowyarn.system.c_locale import restore_locale_variables
 from flowyarn.system.cloudpickle_io import loads
 from flowyarn.system.process_settings import LoggerSettings, ProcessSettings
 from flowyarn.system.protected_libraries import load_protected_libraries
@@ -43,6 +44,7 @@ def prepare(
     """
     if environment.variables:
         _set_variables(environment.variables)
+    restore_locale_variables()
     load_protected_libraries()
     stand_in_for_pyflink()  # user functions may import pyflink lazily, when they are called
     if environment.local_paths:

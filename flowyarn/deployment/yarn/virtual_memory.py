@@ -26,6 +26,9 @@ _JOB_MANAGER_MIB: Final = 750
 _PROGRAM_MIB: Final = 350
 _TASK_MANAGER_MIB: Final = 150
 _SLOT_MIB: Final = 400
+#: A JobManager with less memory than this size, in MiB, needs as much virtual memory as one of this
+#: size. The coordinator process of a Delta Lake sink maps 600 MiB, of which 160 MiB are resident.
+_SMALL_JOB_MANAGER_MIB: Final = 768
 #: Padded sizes are multiples of this size, in MiB.
 _PADDED_STEP_MIB: Final = 128
 #: How long to wait for a NodeManager, in seconds. A firewall may drop the client's packets.
@@ -69,13 +72,15 @@ class VirtualMemoryCheck:
         master_mib, master_message = self._size(
             "the JobManager",
             sizes.job_manager_mib,
-            _JOB_MANAGER_MIB + (_PROGRAM_MIB if runs_program else 0),
+            max(sizes.job_manager_mib, _SMALL_JOB_MANAGER_MIB)
+            + _JOB_MANAGER_MIB
+            + (_PROGRAM_MIB if runs_program else 0),
             largest_mib,
         )
         worker_mib, worker_message = self._size(
             f"a TaskManager with {sizes.slots} slot{'' if sizes.slots == 1 else 's'}",
             sizes.task_manager_mib,
-            _TASK_MANAGER_MIB + sizes.slots * _SLOT_MIB,
+            sizes.task_manager_mib + _TASK_MANAGER_MIB + sizes.slots * _SLOT_MIB,
             largest_mib,
         )
         padded = replace(
@@ -88,9 +93,8 @@ class VirtualMemoryCheck:
         return padded, [message for message in (master_message, worker_message) if message]
 
     def _size(
-        self, role: str, memory_mib: int, overhead_mib: int, largest_mib: int
+        self, role: str, memory_mib: int, virtual_mib: int, largest_mib: int
     ) -> tuple[int, str]:
-        virtual_mib = memory_mib + overhead_mib
         if virtual_mib <= self.limit_mib(memory_mib):
             return memory_mib, ""
         needed_mib = math.ceil(virtual_mib / self.ratio)

@@ -51,6 +51,12 @@ def test_padding_is_reported_and_leaves_the_requested_memory() -> None:
     assert f"2.1 times the container's size ({RATIO} of node1)" in note
 
 
+def test_small_job_manager_is_padded_to_fit_a_delta_sink() -> None:
+    requested = replace(sizes(2, 1024), job_manager_mib=512)
+    padded, _ = CHECK.padded(requested, 8192, runs_program=False)
+    assert (padded.job_manager_mib, padded.job_manager_padding_mib) == (768, 256)
+
+
 def test_padding_is_not_needed_if_yarn_rounds_the_container_up() -> None:
     check = replace(CHECK, minimum_mib=1024, step_mib=1024)
     assert check.padded(sizes(2, 512), 8192, runs_program=False) == (sizes(2, 512), [])

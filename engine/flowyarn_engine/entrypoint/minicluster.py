@@ -92,6 +92,7 @@ class MiniCluster:
         self._executor: TaskExecutor | None = None
         self._serving: asyncio.Future[None] | None = None
         self._in_process_launcher: InProcessLauncher | None = None
+        self._remove_kafka_login: Callable[[], None] = lambda: None
         self._closed = False
         #: IDs of the collect sinks whose results are buffered until the client fetches them.
         self._uncollected: set[str] = set()
@@ -116,7 +117,7 @@ class MiniCluster:
         Raises:
             FlowyarnError: If the job is rejected.
         """
-        install_kafka_login(self._configuration)
+        self._remove_kafka_login = install_kafka_login(self._configuration)
         slots = slots_needed(built.graph)
         on_main = threading.current_thread() is threading.main_thread()
         in_process = attached and on_main and slots == 1
@@ -281,6 +282,7 @@ class MiniCluster:
         )
 
     def _ended(self, outcome: JobView | None) -> None:
+        self._remove_kafka_login()
         self.outcome = outcome
         self.ended.set()
         if self._in_process_launcher is not None:

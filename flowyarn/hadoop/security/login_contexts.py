@@ -8,6 +8,9 @@ from __future__ import annotations
 
 import logging
 import os
+import threading
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from flowyarn.errors import ConfigurationError
@@ -18,6 +21,12 @@ KEYTAB_VARIABLE: Final = "FLOW_KAFKA_KEYTAB"
 PRINCIPAL_VARIABLE: Final = "FLOW_KAFKA_PRINCIPAL"
 
 _KAFKA: Final = "KafkaClient"
+
+#: The variables of each active login, oldest first. Embedded jobs can overlap and end in any order.
+_logins: dict[object, dict[str, str]] = {}
+#: The values that the active logins have replaced. None means that the variable was not set.
+_replaced: dict[str, str | None] = {}
+_lock = threading.Lock()
 
 
 def includes_kafka(contexts: str | None) -> bool:
@@ -43,7 +52,7 @@ def require_readable(*paths: str | None) -> None:
 
 def provide_to_kafka(
     keytab: str | None, principal: str | None, conf: str | None, *, requires_keytab: bool
-) -> None:
+) -> Callable[[], None]:
     """Make the Kafka clients of this process and its future children log in with a keytab.
 
     Args:
@@ -51,6 +60,9 @@ def provide_to_kafka(
         principal: The principal in the keytab, or None for the first principal.
         conf: The path of krb5.conf, or None to use KRB5_CONFIG or the system's file.
         requires_keytab: Whether the user's ticket cache must not be used instead.
+
+    Returns:
+        An idempotent function that removes the login from the environment.
 
     Raises:
         ConfigurationError: If a file is missing or unreadable, or there is no required keytab.
@@ -62,8 +74,24 @@ def provide_to_kafka(
             hint="set security.kerberos.login.keytab, or remove "
             "security.kerberos.login.use-ticket-cache",
         )
-    if conf:
-        os.environ["KRB5_CONFIG"] = os.path.abspath(conf)
-    if keytab:
-        os.environ[KEYTAB_VARIABLE] = os.path.abspath(keytab)
-    os.environ[PRINCIPAL_VARIABLE] = principal or ""
+    paths = {"KRB5_CONFIG": conf, KEYTAB_VARIABLE: keytab}
+    variables = {name: os.path.abspath(path) for name, path in paths.items() if path}
+    variables[PRINCIPAL_VARIABLE] = principal or ""
+    key = object()
+    with _lock:
+        for name in variables:
+            _replaced.setdefault(name, os.environ.get(name))
+        _logins[key] = variables
+        os.environ.update(variables)
+    return partial(_withdraw, key)
+
+
+def _withdraw(key: object) -> None:
+    with _lock:
+        for name in _logins.pop(key, {}):
+            values = [variables[name] for variables in _logins.values() if name in variables]
+            value = values[-1] if values else _replaced.pop(name)
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value

@@ -9,7 +9,7 @@
 # brokers concurrently, each with its own FLOW_SERVICES_DIR. Topics then have three replicas.
 #
 # KAFKA_KERBEROS is the data directory of the running `kerberos` service. If it is set, the TLS
-# listener also supports GSSAPI.
+# listener also supports GSSAPI. KAFKA_REAUTH_MS limits the lifetime of its sessions.
 #
 # KAFKA_VERSION=2.x.y starts a single broker with its own ZooKeeper (port + 1) and no ACLs. Its second
 # listener has no TLS and supports only GSSAPI.
@@ -58,6 +58,7 @@ POM
 
 kerberos_properties() {
     echo "sasl.kerberos.service.name=kafka
+connections.max.reauth.ms=${KAFKA_REAUTH_MS:-0}
 listener.name.secure.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
 storeKey=true keyTab=\"$KAFKA_KERBEROS/kafka.keytab\" principal=\"kafka/127.0.0.1@FLOW.TEST\";"
 }

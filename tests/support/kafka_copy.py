@@ -14,7 +14,7 @@ from kafka_server import KafkaServer
 COUNT = 1_000
 VALUES = [str(number) for number in range(COUNT)]
 
-# The slot kills itself in the first attempt, some records after the second completed checkpoint.
+# The slot kills itself in the first attempt, some records after a number of checkpoints.
 # Until then, the job is slow.
 PROGRAM = """
 import json, os, signal, sys, time
@@ -34,7 +34,7 @@ class Crash(MapFunction, CheckpointListener):
     def map(self, value):
         if self.is_first:
             time.sleep(0.02)
-            if int(value) % 10 == 9 and self.checkpoints >= 2 or value == "999":
+            if int(value) % 10 == 9 and self.checkpoints >= job["checkpoints"] or value == "999":
                 os.kill(os.getpid(), signal.SIGKILL)
         return value
 
@@ -79,11 +79,15 @@ class Copy:
         guarantee: str = "EXACTLY_ONCE",
         options: Mapping[str, str] = {},
         restarts: int = 1,
+        checkpoints_before_crash: int = 2,
     ) -> list[str]:
         """Return the program and its arguments, for `python` or `flow run`."""
         job = {"input": self.input, "output": self.output, "guarantee": guarantee}
         settings = {"properties": properties, "options": options, "restarts": restarts}
-        return [str(self._program), json.dumps({**job, **settings})]
+        return [
+            str(self._program),
+            json.dumps({**job, **settings, "checkpoints": checkpoints_before_crash}),
+        ]
 
     def written(self) -> list[str]:
         """Return the committed values of the output topic."""

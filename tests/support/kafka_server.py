@@ -55,6 +55,10 @@ class KafkaServer(Service):
         """Select the broker's version. Call this before `trust` and before starting the broker."""
         self._environ["KAFKA_VERSION"] = version
 
+    def limit_sessions(self, lifetime_ms: int) -> None:
+        """Set `connections.max.reauth.ms` for a broker with Kerberos. Call this before starting."""
+        self._environ["KAFKA_REAUTH_MS"] = str(lifetime_ms)
+
     def trust(self, realm: Path) -> dict[str, str]:
         """Accept users of the Kerberos realm in directory `realm`. Call this before starting.
 

@@ -7,6 +7,7 @@ import json
 import logging
 import os
 import re
+import socket
 import subprocess
 import sys
 import threading
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import flowyarn
+from flowyarn.connectors.kafka.relay_listeners import provide_listeners
 from flowyarn.connectors.kafka.relay_settings import (
     FAILURE_RETENTION_S,
     USER,
@@ -40,12 +42,13 @@ LOGIN_HINT: Final = (
 
 _LOCAL_ADDRESS: Final = re.compile(r"127\.0\.0\.1:\d+")
 _TLS_PREFIXES: Final = ("ssl.", "enable.ssl.")
+_ACKS: Final = ("acks", "request.required.acks")
 #: The environment variables that select a relay's realm and credentials.
 _VARIABLES: Final = ("KRB5_CONFIG", "KRB5CCNAME", "KRB5_CLIENT_KTNAME")
 #: The parent may have found flowyarn through an entry that it added to `sys.path`.
 _PROGRAM: Final = (
     "import sys; sys.path.append(sys.argv[1]); "
-    "from flowyarn.connectors.kafka.relay import main; main()"
+    "from flowyarn.connectors.kafka.relay import main; main(int(sys.argv[2]))"
 )
 
 
@@ -61,6 +64,7 @@ def relay_settings(settings: Mapping[str, Any]) -> RelaySettings:
     """Return the relay's part of librdkafka settings.
 
     As in Flink, a keytab in the client's properties takes precedence over the cluster's keytab.
+    A principal without a keytab applies to the cluster's keytab, or else to the ticket cache.
 
     Raises:
         ConfigurationError: If the relay does not implement one of the TLS properties.
@@ -74,14 +78,15 @@ def relay_settings(settings: Mapping[str, Any]) -> RelaySettings:
             hint=f"use {', '.join(sorted(TLS_PROPERTIES))}",
         )
     if KEYTAB in settings:
-        keytab, principal = os.path.abspath(settings[KEYTAB]), settings.get(PRINCIPAL, "")
+        keytab, principal = os.path.abspath(settings[KEYTAB]), ""
     else:
-        keytab, principal = (os.getenv(name, "") for name in (KEYTAB_VARIABLE, PRINCIPAL_VARIABLE))
+        keytab = os.getenv(KEYTAB_VARIABLE, "")
+        principal = os.getenv(PRINCIPAL_VARIABLE, "") if keytab else ""
     return RelaySettings(
         servers=str(settings.get("bootstrap.servers", "")).replace(",", " ").split(),
         service=settings.get(SERVICE, "kafka"),
         keytab=keytab,
-        principal=principal,
+        principal=settings.get(PRINCIPAL, principal),
         tls=tls if settings["security.protocol"].upper() == "SASL_SSL" else None,
     )
 
@@ -97,12 +102,19 @@ class RelayProcess:
         self._lock = threading.Lock()
         self._closed = threading.Event()
         python = on_same_glibc(sys.executable)  # the shipped Kerberos library may need it
-        self._process = subprocess.Popen(
-            [*python, "-P", "-c", _PROGRAM, Path(flowyarn.__file__).parents[1]],
-            env={**os.environ, "LC_ALL": "C"},  # saves virtual memory, see `system.c_locale`
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-        )
+        channel, relay_end = socket.socketpair()
+        with relay_end:
+            threading.Thread(
+                target=provide_listeners, args=(channel,), name="kafka-relay-ports", daemon=True
+            ).start()
+            root, descriptor = Path(flowyarn.__file__).parents[1], relay_end.fileno()
+            self._process = subprocess.Popen(
+                [*python, "-P", "-c", _PROGRAM, root, str(descriptor)],
+                env={**os.environ, "LC_ALL": "C"},  # saves virtual memory, see `system.c_locale`
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                pass_fds=[descriptor],
+            )
         self._password, self._servers = self._request(settings._asdict())
         threading.Thread(target=self._log_failures, name="kafka-relay", daemon=True).start()
 
@@ -116,6 +128,9 @@ class RelayProcess:
         replaced = ("sasl.", *_TLS_PREFIXES)
         return {
             **{name: value for name, value in settings.items() if not name.startswith(replaced)},
+            # Without acknowledgments, a flush would return while the records are still in the
+            # relay, and they would be lost when the process exits.
+            **{name: "1" for name in _ACKS if str(settings.get(name)) == "0"},
             "bootstrap.servers": self._servers,
             "security.protocol": "SASL_PLAINTEXT",
             "sasl.mechanism": "PLAIN",
@@ -157,7 +172,7 @@ class RelayProcess:
                     logger.warning("Cannot connect to the Kafka broker %s", failure)
 
     def close(self) -> None:
-        """Stop the relay, which disconnects its clients."""
+        """Stop the relay, which disconnects its clients. Its ports remain reserved."""
         self._closed.set()
         with self._lock, suppress(BrokenPipeError), self._process:
             self._process.kill()

@@ -11,7 +11,8 @@ ports. The relay is a process because a thread would wait for the task's GIL aft
 
 The parent writes a `RelaySettings` line to stdin and reads a line with the password and the
 addresses of the bootstrap servers. Each further line requests `Relay.status`. The relay exits
-at the end of stdin. See `kerberos.py` for the parent's side.
+at the end of stdin. See `kerberos.py` for the parent's side, and `relay_listeners.py` for the
+ownership of the ports.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import json
 import os
 import secrets
 import signal
+import socket
 import ssl
 import struct
 import sys
@@ -36,6 +38,7 @@ from functools import cached_property, partial
 from typing import Final
 
 from flowyarn.connectors.kafka import relay_protocol as protocol
+from flowyarn.connectors.kafka.relay_listeners import LOOPBACK, request_listener
 from flowyarn.connectors.kafka.relay_protocol import Address, Request
 from flowyarn.connectors.kafka.relay_settings import (
     FAILURE_RETENTION_S,
@@ -50,7 +53,6 @@ from flowyarn.connectors.kafka.relay_tls import tls_context
 from flowyarn.hadoop.security.gssapi import GssError, Keytab, SecurityContext
 from flowyarn.system.dead_connections import detect_dead_connections
 
-_LOOPBACK: Final = "127.0.0.1"
 #: The timeouts in seconds for connecting to a broker, and for connecting and authenticating.
 _CONNECT_TIMEOUT_S: Final = 10
 _SETUP_TIMEOUT_S: Final = 60
@@ -76,15 +78,19 @@ class _ClientRejectedError(Exception):
 class Relay:
     """The listeners and connections for one Kafka cluster and one Kerberos identity.
 
+    Args:
+        channel: The Unix socket over which the parent provides listening sockets.
+
     Attributes:
         password: The password that clients must present.
     """
 
-    def __init__(self, settings: RelaySettings) -> None:
+    def __init__(self, settings: RelaySettings, channel: socket.socket) -> None:
         self.password = secrets.token_hex(16)
         #: The time of the last failure per broker, and that failure. A login removes the entry.
         self._failures: dict[Address, tuple[float, Failure]] = {}
         self._settings = settings
+        self._channel = channel
         self._connections: set[asyncio.Task[None]] = set()
         self._listeners: dict[Address, asyncio.Server] = {}
         self._listener_locks: dict[Address, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -105,8 +111,9 @@ class Relay:
         async with self._listener_locks[broker]:
             if broker not in self._listeners:
                 detect_dead_connections([str(broker)])
+                listener = request_listener(self._channel)
                 self._listeners[broker] = await asyncio.start_server(
-                    partial(self._accept, broker), _LOOPBACK, 0, limit=_CHUNK_BYTES
+                    partial(self._accept, broker), sock=listener, limit=_CHUNK_BYTES
                 )
         return _address_of(self._listeners[broker])
 
@@ -188,7 +195,8 @@ class Relay:
         if reason := protocol.handshake_error(response):
             raise _LoginError(reason)
         run = partial(asyncio.get_running_loop().run_in_executor, self._kerberos_thread)
-        context = SecurityContext(f"{self._settings.service}@{broker.host}", self._keytab)
+        service = f"{self._settings.service}@{broker.host}"
+        context = SecurityContext(service, self._keytab, self._settings.principal)
         try:
             challenge = b""
             while not context.established:
@@ -210,7 +218,8 @@ class Relay:
 
     def _describe_credentials(self) -> str:
         if self._keytab is None:
-            return "no keytab is configured, and the ticket cache cannot be used"
+            purpose = f" for {self._settings.principal}" if self._settings.principal else ""
+            return f"no keytab is configured, and the ticket cache cannot be used{purpose}"
         # If the keytab lacks the principal, Kerberos reports only that the cache is empty.
         principal = self._keytab.principal or "the first principal"
         return f"cannot get a ticket for {principal} with the keytab {self._keytab.path}"
@@ -244,7 +253,7 @@ class Relay:
 
 
 def _address_of(listener: asyncio.Server) -> Address:
-    return Address(_LOOPBACK, listener.sockets[0].getsockname()[1])
+    return Address(LOOPBACK, listener.sockets[0].getsockname()[1])
 
 
 async def _copy(start: bytes, source: StreamReader, target: StreamWriter) -> None:
@@ -280,8 +289,8 @@ async def _next_request(reader: StreamReader) -> Request:
         raise _ClientRejectedError from error
 
 
-async def _run(settings: RelaySettings) -> None:
-    relay, loop = Relay(settings), asyncio.get_running_loop()
+async def _run(settings: RelaySettings, channel: socket.socket) -> None:
+    relay, loop = Relay(settings, channel), asyncio.get_running_loop()
     servers = [await relay.local_address(Address.parse(server)) for server in settings.servers]
 
     def respond(response: object) -> None:
@@ -297,11 +306,11 @@ async def _run(settings: RelaySettings) -> None:
     await asyncio.Event().wait()
 
 
-def main() -> None:
-    """Run the relay until its parent exits."""
+def main(channel_fd: int) -> None:
+    """Run the relay until its parent exits. See `Relay` for the channel."""
     # These signals reach the whole process group, but the parent may still have to commit.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     threading.stack_size(1 << 20)  # YARN limits virtual memory
     if line := sys.stdin.readline():
-        asyncio.run(_run(RelaySettings(**json.loads(line))))
+        asyncio.run(_run(RelaySettings(**json.loads(line)), socket.socket(fileno=channel_fd)))

@@ -37,7 +37,8 @@ class RelaySettings(NamedTuple):
         servers: The bootstrap servers.
         service: The first component of the brokers' principals.
         keytab: The path of the keytab. If empty, the relay uses the process's ticket cache.
-        principal: The principal in the keytab. If empty, the keytab's first principal is used.
+        principal: The principal to log in as. If empty, the relay uses the keytab's first
+            principal, or the default principal of the ticket cache.
         tls: The TLS properties with librdkafka's names, or None to connect without TLS.
     """
 

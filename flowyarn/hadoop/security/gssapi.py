@@ -165,13 +165,16 @@ class SecurityContext:
     Args:
         service: The host-based service name, such as "hive@host.of.the.server".
         keytab: The keytab to log in with, or None to use the existing ticket.
+        principal: The principal of the existing ticket, or empty for the cache's default. A keytab
+            specifies its own principal.
 
     Attributes:
         established: Whether mutual authentication is complete.
     """
 
-    def __init__(self, service: str, keytab: Keytab | None = None) -> None:
+    def __init__(self, service: str, keytab: Keytab | None = None, principal: str = "") -> None:
         self._service = service
+        self._principal = principal
         self._keytab = keytab
         self._context = c_void_p()
         self.established = False
@@ -185,7 +188,7 @@ class SecurityContext:
         minor, out, input_buffer = c_uint32(), _Buffer(), _buffer(token)
         with (
             _name(self._service, _HOST_BASED_SERVICE) as name,
-            _credential(self._keytab) as credential,
+            _credential(self._keytab, self._principal) as credential,
         ):
             major = _call(
                 "init_sec_context",
@@ -236,13 +239,13 @@ def _consume_buffer(out: _Buffer) -> bytes:
 
 
 @contextmanager
-def _credential(keytab: Keytab | None) -> Iterator[c_void_p]:
+def _credential(keytab: Keytab | None, principal: str = "") -> Iterator[c_void_p]:
     minor, credential = c_uint32(), c_void_p()
     store = None
     if keytab is not None:
         cache = f"{keytab.cache_type}:{keytab.cache}"
         store = byref(_key_values(client_keytab=keytab.path, ccache=cache))
-    with _name(keytab.principal if keytab else "", _PRINCIPAL) as name:
+    with _name(keytab.principal if keytab else principal, _PRINCIPAL) as name:
         arguments = (name, c_uint32(0), None, c_int(_INITIATE), store)
         _call("acquire_cred_from", minor, *arguments, byref(credential), None, None)
     try:

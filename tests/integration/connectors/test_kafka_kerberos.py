@@ -6,7 +6,7 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import nullcontext, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -28,6 +28,7 @@ from flowyarn.connectors.kafka.kerberos import close_relays, relay_for
 from flowyarn.connectors.kafka.properties import client_properties
 from flowyarn.connectors.kafka.transactions import TransactionClient
 from flowyarn.errors import FlowyarnError, InputError
+from flowyarn.hadoop.security.login_contexts import KEYTAB_VARIABLE
 
 pytestmark = [pytest.mark.integration, pytest.mark.external]
 
@@ -109,6 +110,68 @@ def test_both_clients_use_the_ticket_cache_without_a_keytab(secured: Secured) ->
     client = TransactionClient(KafkaCoordinators(settings))
     assert client.clear("orders", "0a", lambda _: False) == 0
     client.close()
+
+
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize("credentials", ["ticket cache", "cluster's keytab"])
+def test_principal_without_a_keytab_selects_the_login(
+    credentials: str, secured: Secured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def settings(principal: str) -> dict[str, str]:
+        login = f'com.sun.security.auth.module.Krb5LoginModule required principal="{principal}";'
+        return client_properties({**secured.properties, "sasl.jaas.config": login})
+
+    if credentials == "ticket cache":
+        subprocess.run(["kinit", "-kt", secured.realm / "flow.keytab", "flow"], check=True)
+    else:
+        monkeypatch.setenv(KEYTAB_VARIABLE, str(secured.realm / "flow.keytab"))
+    assert cluster_id(settings("flow@FLOW.TEST"))
+    with pytest.raises(InputError, match="for other@FLOW"):
+        cluster_id(settings("other@FLOW.TEST"))
+
+
+def test_flush_without_acks_waits_for_the_records_in_the_relay(secured: Secured) -> None:
+    from confluent_kafka import Producer
+
+    topic = secured.server.new_topic()
+    producer = make_client(Producer, secured.settings(acks="0"))
+    producer.produce(topic, b"first")
+    assert producer.flush(DEADLINE_S) == 0
+    relay_process().suspend()
+    await_condition(lambda: relay_process().status() == psutil.STATUS_STOPPED)
+    producer.produce(topic, b"last")
+    assert producer.flush(0.3) == 1
+    relay_process().resume()
+    assert producer.flush(DEADLINE_S) == 0
+    close_relays()
+    await_condition(lambda: len(secured.server.read(topic)) == 2)
+
+
+@pytest.mark.extended
+def test_exactly_once_job_outlives_its_sessions(realm: Path, tmp_path: Path) -> None:
+    with service_directory() as directory, ExitStack() as stack:
+        server = KafkaServer("kafka", directory)
+        server.limit_sessions(2_000)
+        secured = Secured(server, server.trust(realm), realm)
+        server.start()
+        stack.callback(server.stop)
+        errors: list[object] = []
+        admin = make_client(AdminClient, {**secured.settings(), "error_cb": errors.append})
+        admin.list_topics(timeout=DEADLINE_S)
+
+        def is_disconnected() -> bool:
+            with suppress(KafkaException):
+                admin.list_topics(timeout=1)
+            admin.poll(0)
+            return bool(errors)
+
+        await_condition(is_disconnected)  # the broker enforces the limit
+        # The first attempt lasts for several sessions. Its crash uses up the only restart.
+        copy, options = Copy(server, tmp_path), keytab_options(realm)
+        arguments = copy.arguments(secured.properties, options=options, checkpoints_before_crash=25)
+        ran = run_locally(arguments)
+        assert ran.returncode == 0, ran.stderr
+        assert copy.written() == VALUES
 
 
 def test_large_messages_pass_the_relay_unchanged(secured: Secured) -> None:

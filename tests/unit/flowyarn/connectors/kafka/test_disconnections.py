@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import socketserver
 import struct
 import threading
@@ -10,6 +11,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 import pytest
+from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient
 from deadline import DEADLINE_S
 from processes import await_condition
@@ -110,6 +112,23 @@ def test_relay_attributes_a_failure_only_to_its_broker(start_broker: StartBroker
     assert (kind, text.partition(": ")[0]) == ("_AUTHENTICATION", rejecting)
     cause = relay.cause("_TRANSPORT", f"{to_other}/2: Disconnected")
     assert cause == ("_TRANSPORT", f"{other}/2: Disconnected")
+
+
+@pytest.mark.parametrize("kind", [Producer, Consumer])
+def test_dead_relay_fails_its_clients_and_releases_no_port(
+    kind: Any, start_broker: StartBroker
+) -> None:
+    settings = with_kerberos(start_broker([]))
+    relay = kerberos.relay_for(settings)
+    host, port = relay.client_settings({})["bootstrap.servers"].split(":")
+    client = make_client(kind, {**settings, "group.id": "g", "error_cb": lambda _: None})
+    relay._process.kill()
+    with pytest.raises(InputError, match="with Kerberos has exited with code -9"):
+        await_condition(lambda: client.poll(0) == -1)
+    with pytest.raises(OSError, match="already in use"):
+        socket.create_server((host, int(port))).close()
+    with socket.create_connection((host, int(port)), DEADLINE_S) as connection:
+        assert connection.recv(1) == b""
 
 
 @pytest.mark.parametrize("server", ["127.0.0.1:1", "empty..label:9092"])

@@ -51,6 +51,7 @@ __all__ = [
     "Authorizer",
     "Endpoint",
     "may_act",
+    "may_read_logs",
     "peer_user",
     "describe_client",
 ]
@@ -147,6 +148,12 @@ async def may_act(request: Request) -> bool:
     """Return whether the client may change jobs, so the web UI can hide forbidden actions."""
     authorizer: Authorizer = request.scope["state"][_AUTHORIZER]
     return await authorizer.admits(request, Access.OWNER)
+
+
+async def may_read_logs(request: Request) -> bool:
+    """Return whether a response of the `READ` level may quote a log for this client."""
+    authorizer: Authorizer = request.scope["state"][_AUTHORIZER]
+    return await authorizer.admits(request, Access.LOGS)
 
 
 async def describe_client(request: Request) -> str:

@@ -18,7 +18,7 @@ from flowyarn.version import __version__
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.views import TaskManagerView
 from flowyarn_engine.rest import cluster_responses, logs, metrics, prometheus
-from flowyarn_engine.rest.access import may_act
+from flowyarn_engine.rest.access import may_act, may_read_logs
 from flowyarn_engine.rest.requests import RestError, combined_metrics, query_list, requested_metrics
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -73,13 +73,17 @@ class ClusterHandlers:
             }
         )
 
-    async def overview(self, _: Request) -> Response:
+    async def overview(self, request: Request) -> Response:
         """Return the number of TaskManagers, of slots, and of jobs in each status.
 
         While TaskManagers fail to start, `failed-starts` is the number of failures and
-        `last-start-failure` is the latest cause.
+        `last-start-failure` is the latest cause. The cause quotes a log, so only clients that may
+        read logs receive it.
         """
-        return JSONResponse(cluster_responses.overview(self._jobs.overview(), __version__))
+        overview = cluster_responses.overview(self._jobs.overview(), __version__)
+        if "last-start-failure" in overview and not await may_read_logs(request):
+            del overview["last-start-failure"]
+        return JSONResponse(overview)
 
     async def prometheus(self, _: Request) -> Response:
         """Return all cluster metrics in the Prometheus text format."""

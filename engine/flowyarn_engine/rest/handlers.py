@@ -24,6 +24,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, JobNotFoundError
+from flowyarn.hadoop.container_failures import LAST_START_FAILED
 from flowyarn_engine.checkpoint.history import CheckpointRecord
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import write_job
@@ -36,7 +37,7 @@ from flowyarn_engine.jobmanager.monitoring.views import (
 )
 from flowyarn_engine.jobmanager.storage.failed_call_store import archive_of
 from flowyarn_engine.rest import checkpoint_responses, job_responses, metrics
-from flowyarn_engine.rest.access import Endpoint, describe_client, may_act
+from flowyarn_engine.rest.access import Endpoint, describe_client, may_act, may_read_logs
 from flowyarn_engine.rest.requests import (
     RestError,
     combined_metrics,
@@ -80,9 +81,10 @@ class JobHandlers:
         jobs = [{"id": job["jid"], "status": job["state"]} for job in self._summaries()]
         return JSONResponse({"jobs": jobs})
 
-    async def jobs_overview(self, _: Request) -> Response:
+    async def jobs_overview(self, request: Request) -> Response:
         """Return a summary of every job. Running jobs are listed first."""
         jobs = sorted(self._summaries(), key=lambda job: job["end-time"] >= 0)
+        jobs = [await _without_forbidden_log(request, job) for job in jobs]
         restarts = {"jobmanager-restarts": self._jobs.restarts} if self._jobs.restarts else {}
         return JSONResponse({"jobs": jobs, **restarts})
 
@@ -199,7 +201,8 @@ class JobHandlers:
 
     async def job(self, request: Request) -> Response:
         """Return a job's status, timestamps, vertices and plan."""
-        return JSONResponse(job_responses.job_details(self._job(request)))
+        details = job_responses.job_details(self._job(request))
+        return JSONResponse(await _without_forbidden_log(request, details))
 
     async def cancel(self, request: Request) -> Response:
         """Cancel a job without a savepoint.
@@ -523,3 +526,11 @@ def _job_graph(data: bytes) -> graph_pb.JobGraph:
     except (DecodeError, ValueError, RecursionError) as error:
         raise RestError(400, f"The job graph cannot be read: {error}") from error
     return graph
+
+
+async def _without_forbidden_log(request: Request, job: metrics.Json) -> metrics.Json:
+    """Remove a failed TaskManager's log lines from `waiting`, unless the client may read logs."""
+    reason, marker, _ = job.get("waiting", "").partition(LAST_START_FAILED)
+    if not marker or await may_read_logs(request):
+        return job
+    return {**job, "waiting": f"{reason}{marker}only clients that may read logs see the cause"}

@@ -7,13 +7,18 @@ import os
 import socket
 import struct
 from collections.abc import Iterator, Mapping
+from typing import Any
 
 import httpx
 import pytest
+from deadline import DEADLINE_S
+from fake_cluster import line_of
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.system.clock import SystemClock
+from flowyarn_engine.jobmanager.drivers.worker_events import WorkerEvents
 from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
 from flowyarn_engine.rest.access import Access, peer_user
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
@@ -123,6 +128,57 @@ def test_browser_token_and_read_only_token_grant_access_to_only_some_endpoints()
     assert with_token(view_token("t")) == [200, 401, 401, 401]
     logs = {"security.rest.view-logs": "true"}
     assert with_token(view_token("t"), **logs) == [200, 404, 401, 401]
+
+
+class FailingDriver:
+    """A driver whose TaskManagers exit at startup."""
+
+    def start(self, events: WorkerEvents) -> None:
+        self._events = events
+
+    def request(self, worker_id: str, *_: Any, **__: Any) -> None:
+        self._events.ended(worker_id, "a line of the log")
+
+    def release(self, worker_id: str) -> None:
+        pass
+
+    async def close(self, *_: Any, **__: Any) -> None:
+        pass
+
+
+@pytest.mark.parametrize(
+    ("token", "view_logs", "may_read"),
+    [
+        ("", True, False),
+        (view_token("t"), False, False),
+        (view_token("t"), True, True),
+        ("t", False, True),
+    ],
+)
+def test_cause_of_a_failed_start_requires_access_to_logs(
+    token: str, view_logs: bool, may_read: bool
+) -> None:
+    async def run() -> list[str]:
+        configuration = Configuration({"security.rest.view-logs": str(view_logs)})
+        driver: Any = FailingDriver()
+        manager = JobManager(
+            configuration, SystemClock(), epoch="e", driver=driver, workers=WorkerSettings(slots=1)
+        )
+        manager.start()
+        job_id = await manager.submit(line_of(1, 1), {})
+        while not manager.overview().last_start_failure:
+            await asyncio.sleep(0.01)
+        transport = httpx.ASGITransport(create_app(manager, configuration, token="t"))
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
+            paths = ("/overview", "/jobs/overview", f"/jobs/{job_id}")
+            bodies = [(await client.get(path, headers=headers)).text for path in paths]
+        await manager.close(grace_s=0.1)
+        return bodies
+
+    overview, *jobs = bodies = asyncio.run(asyncio.wait_for(run(), DEADLINE_S))
+    assert ["a line of the log" in body for body in bodies] == [may_read] * 3
+    assert "failed-starts" in overview and all("the last start failed" in job for job in jobs)
 
 
 def test_request_from_a_page_on_another_localhost_port_is_rejected_as_cross_origin() -> None:

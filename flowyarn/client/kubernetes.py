@@ -99,7 +99,7 @@ class KubernetesRestClient(RestClient):
             reason = end_reason(pod) or waiting_reason(pod) or "its pod is terminating"
         raise self._unreachable(reason)
 
-    def _unreachable(self, reason: str) -> ClusterUnreachableError:
+    def _unreachable(self, reason: str, error: OSError | None = None) -> ClusterUnreachableError:
         self._pod = ""
         return ClusterUnreachableError(
             f"the JobManager of {self._cluster_id} on Kubernetes cannot be reached",

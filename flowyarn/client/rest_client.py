@@ -130,7 +130,8 @@ class RestClient:
         timeout_s: The timeout for one response, in seconds.
         successor: Returns a client for the current leader JobManager. None if the leader never
             changes.
-        unreachable_hint: Returns the remedy for an unreachable JobManager, given its URL.
+        unreachable_hint: Returns the remedy for an unreachable JobManager, given its URL and the
+            network error, if any.
 
     Raises:
         UsageError: If the address is invalid.
@@ -151,7 +152,7 @@ class RestClient:
         find: Callable[[str], int | None] = lambda url: None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         successor: Callable[[], RestClient] | None = None,
-        unreachable_hint: Callable[[str], str] = lambda url: _NO_CLUSTER_HINT,
+        unreachable_hint: Callable[[str, OSError | None], str] = lambda *_: _NO_CLUSTER_HINT,
     ) -> None:
         self.url = parse_address(address)
         self._socket_path = socket_path
@@ -271,7 +272,7 @@ class RestClient:
         except ConnectionRefusedError as error:
             raise self._unreachable("connection refused") from error
         except socket.gaierror as error:
-            raise self._unreachable("unknown host name") from error
+            raise self._unreachable("unknown host name", error) from error
         except OSError as error:
             raise self._unreachable(str(error) or type(error).__name__) from error
 
@@ -343,12 +344,12 @@ class RestClient:
             "set it to false",
         )
 
-    def _unreachable(self, reason: str) -> ClusterUnreachableError:
+    def _unreachable(self, reason: str, error: OSError | None = None) -> ClusterUnreachableError:
         parts = urlsplit(self.url)
         return ClusterUnreachableError(
             f"the JobManager at {parts.hostname}:{parts.port} cannot be reached",
             detail=reason,
-            hint=self._unreachable_hint(self.url),
+            hint=self._unreachable_hint(self.url, error),
         )
 
 

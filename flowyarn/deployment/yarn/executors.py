@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,8 +16,15 @@ from flowyarn.deployment.archive_store import ArchiveStore
 from flowyarn.deployment.remote import submit_job
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.preparation import prepared
-from flowyarn.deployment.yarn.web_proxy import PortBlockedError, connection_failure, warn_about_port
-from flowyarn.deployment.yarn.yarn_job_client import YarnJobClient
+from flowyarn.deployment.yarn.start_up import POLL_S, UNREACHABLE_S
+from flowyarn.deployment.yarn.web_proxy import (
+    PortBlockedError,
+    UnexplainedConnectionError,
+    connection_failure,
+    warn_about_port,
+)
+from flowyarn.deployment.yarn.yarn_cluster import ApplicationGoneError, YarnCluster
+from flowyarn.deployment.yarn.yarn_job_client import LOST_LIMIT_S, YarnJobClient
 from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError, ProgramError
 from flowyarn.hadoop.application_directory import JOB_FILE
 from flowyarn.hadoop.hdfs import filesystem
@@ -32,7 +40,6 @@ if TYPE_CHECKING:
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.executor import Pipeline
     from flowyarn.deployment.yarn.resource_manager import ResourceManager
-    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
     from flowyarn.hadoop.application_directory import JobManagerAddress
     from flowyarn_engine.graph import BuiltJob
 
@@ -79,8 +86,6 @@ def _session(configuration: Mapping[str, str]) -> YarnCluster:
     Raises:
         ConfigurationError: If `yarn.application.id` is not set.
     """
-    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
-
     application_id = configuration.get(options.YARN_APPLICATION_ID.key)
     if not application_id:
         raise ConfigurationError(
@@ -127,7 +132,8 @@ class YarnPerJobExecutor:
         finally:
             preparation.close()
         address = cluster.started_address()
-        rest = _per_job_rest(cluster, address, attached, built.graph.cancel_on_client_exit)
+        needs_client = built.graph.cancel_on_client_exit
+        rest = _per_job_rest(cluster, address, built.graph.job_id, attached, needs_client)
         client = YarnJobClient(cluster, rest, built.graph.job_id)
         if built.graph.cancel_on_client_exit:
             client.start_heartbeats(heartbeat_interval_s(pipeline))
@@ -148,7 +154,11 @@ class YarnPerJobExecutor:
 
 
 def _per_job_rest(
-    cluster: YarnCluster, address: JobManagerAddress, attached: bool, needs_client: bool
+    cluster: YarnCluster,
+    address: JobManagerAddress,
+    job_id: str,
+    attached: bool,
+    needs_client: bool,
 ) -> RestClient:
     """Return a client for a new per-job cluster, whose job is already running.
 
@@ -157,27 +167,69 @@ def _per_job_rest(
             records to the client.
 
     Raises:
-        PortBlockedError: If the command needs the blocked port. The cluster is then killed.
+        ClusterUnreachableError: If the command needs a connection and cannot get one. The cluster
+            is then killed, unless its JobManager is failing over. The error reports which.
     """
     direct = cluster.rest_at(address)  # a short job may end and delete the credentials
+    if not connection_failure(address.rest):
+        return direct
+    must_connect = attached or needs_client
     try:
-        return cluster.reconnect() if connection_failure(address.rest) else direct
-    except PortBlockedError as error:
-        if needs_client or (attached and not cluster.web_proxy.has_answered):
+        return _await_connection(cluster) if must_connect else cluster.reconnect()
+    except ApplicationGoneError as error:
+        # The job client reads the stored result after its first request has failed. Behind a
+        # firewall, a direct request would fail only after `client.timeout`.
+        return cluster.proxied_rest(address.rest, error.message, error.hint)
+    except (PortBlockedError, UnexplainedConnectionError) as error:
+        is_usable = not needs_client and cluster.web_proxy.has_answered
+        if must_connect and not is_usable and cluster.result(job_id) is None:
             cluster.kill()
             error.detail = (
                 f"{error.detail}\n{cluster.application_id} was killed, because the program cannot "
                 "continue without this connection"
             )
             raise
-        status = "is followed through YARN's web proxy" if attached else "keeps running"
-        warn_about_port(error, f"the job {status}")
-        return cluster.proxied_rest(address.rest, error.message)
-    except ClusterUnreachableError as error:
-        warn_about_port(error, "the job may still be running")
-        return direct  # the job client waits for a failover
-    except ClusterError:
-        return direct  # the job client reads the result of the ended application
+        if not must_connect:
+            warn_about_port(error, "the job keeps running")
+        elif is_usable:
+            warn_about_port(error, "the job is followed through YARN's web proxy")
+        return cluster.proxied_rest(address.rest, error.message, error.hint)
+    except ClusterError as error:
+        if must_connect:
+            state = f"{cluster.application_id} was not killed, so the job may still be running"
+            error.detail = "\n".join(filter(None, (error.detail, state)))
+            raise
+        if isinstance(error, ClusterUnreachableError):
+            warn_about_port(error, "the job may still be running")
+        return direct
+    except KeyboardInterrupt:
+        cluster.kill()  # as during the deployment, because no interrupt handler knows the job yet
+        print_to_stderr(f"{cluster.application_id} was killed")
+        raise
+
+
+def _await_connection(cluster: YarnCluster) -> RestClient:
+    """Retry `cluster.reconnect()`, for longer if there is evidence of a failover."""
+    started_s = explained_s = time.monotonic()
+    has_warned = False
+    while True:
+        try:
+            return cluster.reconnect()
+        except (PortBlockedError, ApplicationGoneError):
+            raise
+        except ClusterError as error:
+            now_s = time.monotonic()
+            if isinstance(error, UnexplainedConnectionError):
+                if now_s - explained_s >= UNREACHABLE_S:
+                    raise
+            elif now_s - started_s >= LOST_LIMIT_S:
+                raise
+            else:
+                explained_s = now_s
+            if isinstance(error, ClusterUnreachableError) and not has_warned:
+                warn_about_port(error, f"waiting for {cluster.application_id}")
+                has_warned = True
+        time.sleep(POLL_S)
 
 
 def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:

@@ -37,7 +37,7 @@ LIMITS_EVERY_S = 2.0
 #: The number of failed TaskManager starts in a row after which a new session is abandoned. The
 #: JobManager avoids a node after three failures, so the last start is on another node if possible.
 FAILED_STARTS_MAX = 4
-#: How long a new session's JobManager may be unreachable, for example for a restart, in seconds.
+#: How long a new cluster's JobManager may be unreachable, for example for a restart, in seconds.
 UNREACHABLE_S = 15.0
 
 
@@ -149,7 +149,8 @@ class StartUp:
                 "this machine can inspect and stop the session through YARN's web proxy, but "
                 "cannot submit jobs",
             )
-            return self._cluster.proxied_rest(self._cluster.started_address().rest, error.message)
+            url = self._cluster.started_address().rest
+            return self._cluster.proxied_rest(url, error.message, error.hint)
 
     def _check_queue_limits(self) -> None:
         """Raise `NoResourceError` if the JobManager can never fit its queue."""

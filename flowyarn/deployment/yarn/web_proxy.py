@@ -37,6 +37,14 @@ class PortBlockedError(ClusterUnreachableError):
     """The JobManager is running, but this machine cannot connect to its REST port."""
 
 
+class UnexplainedConnectionError(ClusterUnreachableError):
+    """The REST port accepts no connection, and there is no sign of a firewall or of a failover."""
+
+
+class JobManagerDownError(ClusterUnreachableError):
+    """The proxy has reached the ApplicationMaster, but the JobManager there is not running."""
+
+
 class ProxyAccessError(AuthenticationError):
     """The ApplicationMaster does not permit this user to use the application's web UI."""
 
@@ -64,18 +72,33 @@ def _reason(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
 
 
-def port_hint(url: str) -> str:
-    """Return the remedy for a firewall in front of the JobManager at `url`."""
-    parts = urlsplit(url)
+def name_hint(failures: Mapping[str, BaseException | None]) -> str:
+    """Return the remedy for the URLs whose host names cannot be resolved, or "" if none."""
+    hosts = {
+        str(urlsplit(url).hostname)
+        for url, failure in failures.items()
+        if isinstance(failure, socket.gaierror)
+    }
+    if not hosts:
+        return ""
     return (
+        f"make the YARN nodes' host names ({', '.join(sorted(hosts))}) resolvable on this "
+        "machine, through DNS or /etc/hosts"
+    )
+
+
+def connection_hint(url: str, failure: BaseException | None) -> str:
+    """Return the remedy for a failed connection to a running JobManager at `url`."""
+    parts = urlsplit(url)
+    return name_hint({url: failure}) or (
         f"open TCP port {parts.port} of {parts.hostname} for this machine, or start the cluster "
         f"with -D{options.REST_BIND_PORT.key}=FIRST-LAST and open that range on all YARN nodes"
     )
 
 
-def restart_or_port_hint(url: str) -> str:
-    """Return the remedy for a JobManager that is either restarting or behind a firewall."""
-    return f"if the JobManager is restarting, try again; if a firewall blocks it, {port_hint(url)}"
+def restart_or(hint: str) -> str:
+    """Extend a `connection_hint` for a JobManager that may be restarting instead."""
+    return f"if the JobManager is restarting, try again; otherwise, {hint}"
 
 
 def warn_about_port(error: ClusterUnreachableError, consequence: str) -> None:
@@ -124,7 +147,7 @@ class WebProxy:
                 self.url = url
                 return response
         self.url = ""  # another ResourceManager may have become active
-        raise errors[0]
+        raise next((error for error in errors if isinstance(error, JobManagerDownError)), errors[0])
 
     def _candidates(self) -> list[str]:
         """Return the proxy's URL according to this machine's configuration, and to YARN."""
@@ -162,7 +185,11 @@ class WebProxy:
             is_forwarded = response.status == HTTPStatus.FORBIDDEN
             error_class = ProxyAccessError if is_forwarded else AuthenticationError
             raise error_class(f"{proxy} denies access to {self._hadoop.user} ({status})")
-        raise ClusterUnreachableError(f"{proxy} got no response from the JobManager ({status})")
+        message = f"{proxy} got no response from the JobManager ({status})"
+        # Only skein's web server uses status 502. The proxy uses 500 if it cannot reach the node.
+        if response.status == HTTPStatus.BAD_GATEWAY:
+            raise JobManagerDownError(message)
+        raise ClusterUnreachableError(message)
 
     def _exchange(self, method: str, url: str, timeout_s: float) -> Response:
         body = None if method == "GET" else b"{}"
@@ -176,14 +203,18 @@ class ProxiedRestClient(RestClient):
     Args:
         address: The JobManager's own URL, which appears only in messages.
         problem: The reason for not connecting to `address`.
+        hint: The remedy for `problem`.
     """
 
     is_direct = False
 
-    def __init__(self, proxy: WebProxy, address: str, problem: str, timeout_s: float) -> None:
+    def __init__(
+        self, proxy: WebProxy, address: str, problem: str, hint: str, timeout_s: float
+    ) -> None:
         super().__init__(address, timeout_s=timeout_s)
         self._proxy = proxy
         self.problem = problem
+        self._hint = hint
 
     def web_address(self, *, view: bool = False) -> str:
         """Return the web UI's URL at the proxy. The URL has no token, so it cannot be read-only."""
@@ -201,7 +232,7 @@ class ProxiedRestClient(RestClient):
             response = self._proxy.request(method, path, self._timeout_s)
         except ClusterError as error:
             raise ClusterUnreachableError(
-                self.problem, detail=error.message, hint=restart_or_port_hint(self.url)
+                self.problem, detail=error.message, hint=restart_or(self._hint)
             ) from error
         if response.status >= HTTPStatus.BAD_REQUEST:
             raise error_from_response(method, path, response, self.url)
@@ -213,5 +244,5 @@ class ProxiedRestClient(RestClient):
         raise ClusterError(
             self.problem,
             detail=f"{subject} needs a direct connection instead of YARN's web proxy",
-            hint=port_hint(self.url),
+            hint=self._hint,
         )

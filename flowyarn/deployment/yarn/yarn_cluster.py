@@ -17,14 +17,16 @@ from flowyarn.config import options
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport, ResourceManager
 from flowyarn.deployment.yarn.web_proxy import (
+    JobManagerDownError,
     PortBlockedError,
     ProxiedRestClient,
     ProxyAccessError,
+    UnexplainedConnectionError,
     WebProxy,
     connection_failure,
+    connection_hint,
     describe_failure,
-    port_hint,
-    restart_or_port_hint,
+    restart_or,
     warn_about_port,
 )
 from flowyarn.errors import (
@@ -217,11 +219,12 @@ class YarnCluster:
         address, failure = self._locate()
         if failure is None:
             return self.rest_at(address)
-        return self.proxied_rest(address.rest, describe_failure(address.rest, failure))
+        url = address.rest
+        return self.proxied_rest(url, describe_failure(url, failure), connection_hint(url, failure))
 
-    def proxied_rest(self, url: str, problem: str) -> ProxiedRestClient:
+    def proxied_rest(self, url: str, problem: str, hint: str | None) -> ProxiedRestClient:
         """Return a client that uses YARN's web proxy because of `problem` with `url`."""
-        return ProxiedRestClient(self.web_proxy, url, problem, self._timeout_s)
+        return ProxiedRestClient(self.web_proxy, url, problem, hint or "", self._timeout_s)
 
     def reconnect(self) -> RestClient:
         """Retry a failed connection and return a client, or raise the same errors as `rest`.
@@ -229,6 +232,9 @@ class YarnCluster:
         A firewall and a failover look the same from this machine, so this method queries the proxy.
         The proxy can reach a new JobManager that has not yet published its address. Comparing the
         epochs detects that case.
+
+        Raises:
+            UnexplainedConnectionError: If there is no evidence for either cause.
         """
         epoch, proxy_error = None, None
         try:
@@ -239,21 +245,34 @@ class YarnCluster:
         if failure is None:
             return self.rest_at(address)
         problem = describe_failure(address.rest, failure)
+        hint = connection_hint(address.rest, failure)
         if epoch == address.epoch:
             raise PortBlockedError(
                 problem,
                 detail="the JobManager is running, but YARN's web proxy serves only read-only "
                 "commands",
-                hint=port_hint(address.rest),
+                hint=hint,
             )
         detail = proxy_error.message if proxy_error else "a new JobManager is starting"
         # The ApplicationMaster has rejected the user, so its node is up. Without a firewall, that
         # node would refuse the connection to a JobManager that has exited.
         is_node_up = isinstance(proxy_error, ProxyAccessError)
         if is_node_up and not isinstance(failure, ConnectionRefusedError):
-            raise PortBlockedError(problem, detail=detail, hint=port_hint(address.rest))
-        raise ClusterUnreachableError(
-            problem, detail=detail, hint=restart_or_port_hint(address.rest)
+            raise PortBlockedError(problem, detail=detail, hint=hint)
+        if epoch or isinstance(proxy_error, JobManagerDownError) or self._is_failing_over(failure):
+            raise ClusterUnreachableError(problem, detail=detail, hint=restart_or(hint))
+        raise UnexplainedConnectionError(problem, detail=detail, hint=restart_or(hint))
+
+    def _is_failing_over(self, failure: OSError) -> bool:
+        """Return whether a failover explains a failed connection, without using the proxy."""
+        report = self.running()
+        if report.state != "RUNNING":
+            return True  # YARN is starting a new attempt
+        # If this machine reaches the node's NodeManager, the refusal is probably from the node.
+        return (
+            isinstance(failure, ConnectionRefusedError)
+            and bool(report.host)
+            and connection_failure(self.hadoop.yarn_url(report.host)) is None
         )
 
     def rest_at(self, address: JobManagerAddress) -> RestClient:
@@ -270,7 +289,7 @@ class YarnCluster:
             RestClient,
             address.rest,
             timeout_s=self._timeout_s,
-            unreachable_hint=restart_or_port_hint,
+            unreachable_hint=lambda url, failure: restart_or(connection_hint(url, failure)),
         )
         if address.rest.startswith("http:"):  # the user has disabled TLS
             return client(trusted_token=token)

@@ -35,7 +35,12 @@ from flowyarn.deployment.yarn.logs.node_manager import (
 )
 from flowyarn.deployment.yarn.logs.yarn_command import logs_by_command
 from flowyarn.deployment.yarn.resource_manager import ENDED, ResourceManager
-from flowyarn.deployment.yarn.web_proxy import ProxiedRestClient, WebProxy, connection_failure
+from flowyarn.deployment.yarn.web_proxy import (
+    ProxiedRestClient,
+    WebProxy,
+    connection_failure,
+    name_hint,
+)
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn.hadoop.container_failures import job_manager_failure
 from flowyarn.system.clock import SystemClock
@@ -152,20 +157,25 @@ class YarnLogs:
 
     # ------------------------------------------------------------------------- running application
 
-    def _unreachable_nodes(self) -> list[str]:
-        """Return the URLs of some of the application's nodes if none accepts a connection."""
+    def _unreachable_nodes(self) -> Mapping[str, OSError | None]:
+        """Return the errors by URL if none of the application's nodes accepts a connection."""
         containers = reversed(self._containers.discovered)
         return self._all_unreachable(container.node for container in containers)
 
-    def _all_unreachable(self, addresses: Iterable[str]) -> list[str]:
-        """Test the first few nodes, and return their URLs if none accepts a connection."""
+    def _all_unreachable(self, addresses: Iterable[str]) -> Mapping[str, OSError | None]:
+        """Test the first few nodes, and return the errors by URL if none accepts a connection."""
         urls = [*dict.fromkeys(map(self._hadoop.yarn_url, addresses))][:_CONCURRENT_REQUESTS]
         with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as pool:
-            return urls if all(pool.map(connection_failure, urls)) else []
+            failures = dict(zip(urls, pool.map(connection_failure, urls), strict=True))
+        return failures if all(failures.values()) else {}
 
-    def _without_nodes(self, urls: list[str]) -> LogListing:
-        """List the logs through the JobManager, because the nodes at `urls` are unreachable."""
-        problem = _describe_unreachable(urls)
+    def _without_nodes(self, failures: Mapping[str, OSError | None]) -> LogListing:
+        """List the logs through the JobManager, because the nodes in `failures` are unreachable."""
+        problem = _describe_unreachable(failures)
+        hint = name_hint(failures) or (
+            "open the NodeManagers' web port (yarn.nodemanager.webapp.address) or the "
+            "JobManager's REST port (rest.bind-port) for this machine"
+        )
         owner_rest = self._rest
 
         def rest() -> RestClient:
@@ -175,7 +185,7 @@ class YarnLogs:
                     return owner_rest()
             proxy = WebProxy(self._hadoop, self._resource_manager, self._application_id)
             proxy.epoch(TIMEOUT_S)
-            return ProxiedRestClient(proxy, urls[-1], problem, TIMEOUT_S)
+            return ProxiedRestClient(proxy, [*failures][-1], problem, hint, TIMEOUT_S)
 
         try:
             listing = self._from_job_manager(rest)
@@ -183,8 +193,7 @@ class YarnLogs:
             raise ClusterUnreachableError(
                 problem,
                 detail="\n".join(filter(None, (error.message, error.detail))),
-                hint="open the NodeManagers' web port (yarn.nodemanager.webapp.address) or the "
-                "JobManager's REST port (rest.bind-port) for this machine",
+                hint=hint,
             ) from error
         self._rest = rest
         self._report(f"{problem}; showing only the .log and .out files of running processes")
@@ -285,13 +294,15 @@ class YarnLogs:
             return
         # Only the ApplicationMasters' nodes are known, and they may be down while others have logs.
         nodes = (node for node in self._resource_manager.nodes() if node.state == "RUNNING")
-        if urls := self._all_unreachable(node.web_address for node in nodes if node.web_address):
-            ports = ", ".join(sorted({str(urlsplit(url).port) for url in urls}))
+        addresses = (node.web_address for node in nodes if node.web_address)
+        if failures := self._all_unreachable(addresses):
+            ports = ", ".join(sorted({str(urlsplit(url).port) for url in failures}))
             raise ClusterUnreachableError(
-                _describe_unreachable(urls),
+                _describe_unreachable(failures),
                 detail="YARN log aggregation is disabled (yarn.log-aggregation-enable), so only "
                 f"the nodes have the logs of {self._application_id}",
-                hint=f"open TCP port {ports} (yarn.nodemanager.webapp.address) of all YARN nodes "
+                hint=name_hint(failures)
+                or f"open TCP port {ports} (yarn.nodemanager.webapp.address) of all YARN nodes "
                 "for this machine, or run `flow logs` on a machine that reaches the nodes",
             )
 
@@ -397,7 +408,7 @@ class YarnLogs:
             self._report_to(text)
 
 
-def _describe_unreachable(urls: list[str]) -> str:
+def _describe_unreachable(urls: Iterable[str]) -> str:
     addresses = ", ".join(sorted(urlsplit(url).netloc for url in urls))
     return f"cannot connect to the NodeManagers at {addresses}"
 

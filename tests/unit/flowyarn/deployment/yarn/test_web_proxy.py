@@ -8,24 +8,27 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import pytest
 
+from flowyarn.client.rest_client import RestClient
 from flowyarn.common.configuration import Configuration
 from flowyarn.deployment.status_line import StatusLine
-from flowyarn.deployment.yarn import start_up, web_proxy
+from flowyarn.deployment.yarn import executors, start_up, web_proxy
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.logs.source import YarnLogs
 from flowyarn.deployment.yarn.web_proxy import PortBlockedError
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, ClusterUnreachableError, JobNotFoundError
-from flowyarn.hadoop.application_directory import JobManagerAddress
+from flowyarn.hadoop.application_directory import JobManagerAddress, JobResult
 
 ID = "application_1_0001"
 TOKEN = "0123456789abcdef"
+JOB = "a" * 32
 RUNNING = {"id": ID, "state": "RUNNING", "user": "me", "startedTime": 1}
 REFUSING = "127.0.0.1:1"
 ADDRESS = JobManagerAddress(
@@ -250,6 +253,107 @@ def test_new_session_behind_a_firewall_needs_the_proxy(
     proxy.answer = lambda _: (403, {})
     with pytest.raises(ClusterUnreachableError, match="open TCP port 1 of"):
         wait_for_session(cluster)
+
+
+@pytest.fixture
+def kills(cluster: YarnCluster, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The killed applications. A connection failure without an explanation is not retried."""
+    killed: list[str] = []
+    monkeypatch.setattr(cluster.resource_manager, "kill", killed.append)
+    monkeypatch.setattr(executors, "UNREACHABLE_S", 0.0)
+    monkeypatch.setattr(executors, "POLL_S", 0.0)
+    return killed
+
+
+def per_job_rest(cluster: YarnCluster, attached: bool = True) -> RestClient:
+    return executors._per_job_rest(cluster, ADDRESS, JOB, attached, needs_client=False)
+
+
+@pytest.mark.parametrize("status", [401, 404, 500])
+def test_attached_job_is_killed_if_the_proxy_is_unusable(
+    cluster: YarnCluster, proxy: Proxy, kills: list[str], status: int
+) -> None:
+    proxy.answer = lambda _: (status, {})
+    per_job_rest(cluster, attached=False)
+    assert not kills
+    with pytest.raises(ClusterUnreachableError, match="open TCP port 1 of") as raised:
+        per_job_rest(cluster)
+    assert kills == [ID] and f"{ID} was killed" in str(raised.value)
+
+
+def test_attached_job_is_followed_once_the_proxy_responds(
+    cluster: YarnCluster, proxy: Proxy, kills: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(executors, "UNREACHABLE_S", float("inf"))
+    proxy.answer = lambda _: (500, {}) if len(proxy.requests) < 3 else JOB_MANAGER
+    assert not per_job_rest(cluster).is_direct and not kills
+
+
+@pytest.mark.parametrize("evidence", ["skein", "epoch", "attempt", "node"])
+def test_attached_job_waits_for_a_failover(
+    cluster: YarnCluster,
+    yarn: Any,
+    proxy: Proxy,
+    kills: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    evidence: str,
+) -> None:
+    answers: dict[str, Answer] = {"skein": (502, {}), "epoch": (200, {"X-Flow-Epoch": "e2"})}
+    fields = {"attempt": {"state": "ACCEPTED"}, "node": {"amHostHttpAddress": proxy.address}}
+    yarn.answers[f"/apps/{ID}"] = {"app": {**RUNNING, **fields.get(evidence, {})}}
+    successor = replace(ADDRESS, epoch="e2", rest=f"http://{proxy.address}")
+
+    def fail_over(_: str) -> Answer:
+        if len(proxy.requests) == 4:
+            cluster.directory.write_address(successor)
+        return answers.get(evidence, (401, {}))
+
+    proxy.answer = fail_over
+    assert per_job_rest(cluster).url == successor.rest
+    cluster.directory.write_address(ADDRESS)
+    monkeypatch.setattr(executors, "LOST_LIMIT_S", 0.0)
+    with pytest.raises(ClusterUnreachableError, match=f"{ID} was not killed"):
+        per_job_rest(cluster)
+    assert not kills
+
+
+def test_ended_job_is_neither_killed_nor_requested_at_the_blocked_port(
+    cluster: YarnCluster, yarn: Any, proxy: Proxy, kills: list[str]
+) -> None:
+    proxy.answer = lambda _: (500, {})
+    result = JobResult(job_id=JOB, application_id=ID, name="n", status="FINISHED", result={})
+    cluster.directory.write_result(result)
+    for state in ("RUNNING", "FINISHED"):
+        yarn.answers[f"/apps/{ID}"] = {"app": {**RUNNING, "state": state}}
+        assert not per_job_rest(cluster).is_direct and not kills
+
+
+def test_unresolvable_node_gets_a_hint_about_name_resolution(
+    cluster: YarnCluster, yarn: Any, proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # With this flag, the resolver rejects every name without waiting for a DNS server.
+    numeric_only = partial(socket.getaddrinfo, flags=socket.AI_NUMERICHOST)
+    monkeypatch.setattr(socket, "getaddrinfo", numeric_only)
+    address = replace(ADDRESS, rest="http://node1:1")
+    cluster.directory.write_address(address)
+
+    def check_hint(request: Callable[[], object]) -> None:
+        with pytest.raises(ClusterError) as raised:
+            request()
+        assert "(node1) resolvable" in str(raised.value.hint)
+        assert "port" not in str(raised.value.hint)
+
+    rest = cluster.read_only_rest()
+    assert rest.get("/jobs")["jobs"] == []
+    assert logs_on_node(cluster, yarn, "node1:2").poll().files
+    check_hint(cluster.rest)
+    check_hint(lambda: rest.patch("/jobs/1"))
+    check_hint(lambda: cluster.rest_at(address).get("/jobs"))
+    proxy.answer = lambda _: (500, {})
+    check_hint(cluster.rest)
+    check_hint(lambda: rest.get("/jobs"))
+    check_hint(logs_on_node(cluster, yarn, "node1:2").poll)
+    check_hint(ended_logs(cluster, yarn, "node1:2", "node1:2").poll)
 
 
 def logs_on_node(cluster: YarnCluster, yarn: Any, node: str) -> YarnLogs:

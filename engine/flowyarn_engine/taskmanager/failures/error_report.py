@@ -7,6 +7,7 @@ that the report shows where the user's function failed.
 from __future__ import annotations
 
 import os
+import re
 import sys
 import traceback
 from collections.abc import Iterator
@@ -38,6 +39,8 @@ _LIBRARIES: Final = (
     ),
     os.sep + "contextlib.py",
 )
+#: The dynamic loader's message for a binary that needs a newer C or C++ library.
+_NEWER_SYSTEM: Final = re.compile(r"version `(GLIBC|GLIBCXX|CXXABI)_\S+ not found")
 
 
 def failure_of(error: BaseException, *, task: str = "", operator: str | None = None) -> pb.Failure:
@@ -63,6 +66,13 @@ def failure_of(error: BaseException, *, task: str = "", operator: str | None = N
         failure.suppresses_restarts = error.suppresses_restarts
         if isinstance(error, DataConnectionError):
             failure.peer = error.peer
+    elif isinstance(error, ImportError | OSError) and _NEWER_SYSTEM.search(_text(error)):
+        failure.hint = (
+            "a package was built for a newer system than this machine's; ship a wheel with an "
+            "older manylinux tag (-pyreq FILE#DIR), or on YARN, install the package in the "
+            "client's environment instead of using -pyreq"
+        )
+        failure.suppresses_restarts = isinstance(error, ImportError)
     elif isinstance(error, ImportError) or _is_missing_pickled_attribute(error):
         failure.hint = _import_hint(error)
         failure.suppresses_restarts = True  # a restart would fail to import the same module

@@ -168,6 +168,12 @@ def test_import_error_gets_a_hint_that_the_tasks_also_need_the_module() -> None:
     assert failure.hint.startswith("the tasks also need nothing_of_that_name")
 
 
+@pytest.mark.parametrize("error_class", [ImportError, OSError])  # ctypes raises OSError
+def test_library_for_a_newer_glibc_gets_a_hint_about_wheels(error_class: type[Exception]) -> None:
+    error = error_class("/lib64/libc.so.6: version `GLIBC_2.34' not found (required by /a/b.so)")
+    assert "older manylinux tag" in failure_of(error).hint
+
+
 @pytest.mark.parametrize(
     ("pickled", "hint"),
     [

@@ -24,7 +24,6 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, JobNotFoundError
-from flowyarn.hadoop.container_failures import LAST_START_FAILED
 from flowyarn_engine.checkpoint.history import CheckpointRecord
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import write_job
@@ -84,7 +83,7 @@ class JobHandlers:
     async def jobs_overview(self, request: Request) -> Response:
         """Return a summary of every job. Running jobs are listed first."""
         jobs = sorted(self._summaries(), key=lambda job: job["end-time"] >= 0)
-        jobs = [await _without_forbidden_log(request, job) for job in jobs]
+        jobs = [await _as_permitted(request, job) for job in jobs]
         restarts = {"jobmanager-restarts": self._jobs.restarts} if self._jobs.restarts else {}
         return JSONResponse({"jobs": jobs, **restarts})
 
@@ -202,7 +201,7 @@ class JobHandlers:
     async def job(self, request: Request) -> Response:
         """Return a job's status, timestamps, vertices and plan."""
         details = job_responses.job_details(self._job(request))
-        return JSONResponse(await _without_forbidden_log(request, details))
+        return JSONResponse(await _as_permitted(request, details))
 
     async def cancel(self, request: Request) -> Response:
         """Cancel a job without a savepoint.
@@ -528,9 +527,7 @@ def _job_graph(data: bytes) -> graph_pb.JobGraph:
     return graph
 
 
-async def _without_forbidden_log(request: Request, job: metrics.Json) -> metrics.Json:
-    """Remove a failed TaskManager's log lines from `waiting`, unless the client may read logs."""
-    reason, marker, _ = job.get("waiting", "").partition(LAST_START_FAILED)
-    if not marker or await may_read_logs(request):
-        return job
-    return {**job, "waiting": f"{reason}{marker}only clients that may read logs see the cause"}
+async def _as_permitted(request: Request, job: metrics.Json) -> metrics.Json:
+    """Remove quoted logs and exceptions from a job's JSON, unless the client may read logs."""
+    redacted = job_responses.without_logs(job)
+    return job if redacted == job or await may_read_logs(request) else redacted

@@ -16,6 +16,7 @@ from msgspec.structs import asdict
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
+from flowyarn.hadoop.container_failures import LAST_START_FAILED
 from flowyarn_engine.jobmanager.jobmaster.metric_history import SPAN_MS, VertexPoint
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.jobmanager.monitoring.views import (
@@ -33,6 +34,8 @@ Json = dict[str, Any]
 
 #: Placeholder for the host and TaskManager of a subtask that has no slot yet.
 UNASSIGNED = "(unassigned)"
+
+_HIDDEN_CAUSE = "only clients that may read logs see the cause"
 
 #: The states whose durations Flink's REST API reports.
 _TIMED_STATES = (
@@ -86,6 +89,25 @@ def _diagnosis(job: JobSummary) -> list[Json]:
         {"rule": f.rule, "sentence": f.sentence, "advice": f.advice, "since": f.since_ms}
         for f in job.findings
     ]
+
+
+def without_logs(job: Json) -> Json:
+    """Return a job's summary or details without the log lines and exceptions that they quote."""
+
+    def cut(entry: Json, key: str, marker: str) -> Json:
+        start, found, _ = entry.get(key, "").partition(marker)
+        return {**entry, key: f"{start}{marker}{_HIDDEN_CAUSE}"} if found else entry
+
+    redacted = dict(cut(job, "waiting", LAST_START_FAILED))
+    # In `Exclusion.reason`, the exception follows the first colon.
+    if "excluded-hosts" in job:
+        redacted["excluded-hosts"] = [cut(host, "reason", ": ") for host in job["excluded-hosts"]]
+    if "diagnosis" in job:
+        redacted["diagnosis"] = [
+            cut(finding, "sentence", ": ") if finding["rule"] == "excluded-host" else finding
+            for finding in job["diagnosis"]
+        ]
+    return redacted
 
 
 def job_details(job: JobView) -> Json:

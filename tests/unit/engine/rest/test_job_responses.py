@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from flowyarn_engine.jobmanager.jobmaster.diagnosis import excluded_hosts
+from flowyarn_engine.jobmanager.jobmaster.host_exclusions import Exclusion
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.jobmanager.monitoring.views import (
     AttemptView,
@@ -69,6 +71,18 @@ def test_failure_is_summarized_in_one_line() -> None:
     )
     nameless = FailureView(pb.Failure(error_class="KeyError"), 0, "", "", "", -1, -1)
     assert nameless.one_line_summary() == "KeyError"
+
+
+def test_exception_that_excluded_a_host_is_removed_without_access_to_logs() -> None:
+    exclusion = Exclusion("a", "", 2, "KeyError", "KeyError: 'a secret'", 0, 60_000, 0)
+    [finding] = excluded_hosts([exclusion], 0)
+    job = {
+        "diagnosis": [{"rule": finding.rule, "sentence": finding.sentence}],
+        "excluded-hosts": [{"host": "a", "reason": exclusion.reason}],
+    }
+    redacted = str(job_responses.without_logs(job))
+    assert (str(job).count("a secret"), redacted.count("a secret")) == (2, 0)
+    assert redacted.count("2 failures, the last on a") == 2
 
 
 def attempt(index: int, state: ExecutionState, **metrics: float) -> SubtaskView:

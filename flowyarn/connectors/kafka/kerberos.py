@@ -103,6 +103,8 @@ class RelayProcess:
         self._closed = threading.Event()
         python = on_same_glibc(sys.executable)  # the shipped Kerberos library may need it
         channel, relay_end = socket.socketpair()
+        for end in (channel, relay_end):
+            end.setblocking(True)  # user code may have called `socket.setdefaulttimeout`
         with relay_end:
             threading.Thread(
                 target=provide_listeners, args=(channel,), name="kafka-relay-ports", daemon=True

@@ -114,6 +114,15 @@ def test_relay_attributes_a_failure_only_to_its_broker(start_broker: StartBroker
     assert cause == ("_TRANSPORT", f"{other}/2: Disconnected")
 
 
+def test_relay_ignores_the_default_socket_timeout_of_user_code() -> None:
+    with ExitStack() as stack:
+        stack.callback(kerberos.close_relays)
+        stack.callback(socket.setdefaulttimeout, socket.getdefaulttimeout())
+        socket.setdefaulttimeout(0.001)
+        relay = kerberos.relay_for(with_kerberos("a.example.com:1", "b.example.com:1"))
+        assert relay.client_settings({})["bootstrap.servers"].count("127.0.0.1") == 2
+
+
 @pytest.mark.parametrize("kind", [Producer, Consumer])
 def test_dead_relay_fails_its_clients_and_releases_no_port(
     kind: Any, start_broker: StartBroker

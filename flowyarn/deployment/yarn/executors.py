@@ -30,6 +30,7 @@ from flowyarn.hadoop.application_directory import JOB_FILE
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.job_records import JobRecords, choose_state, lost_jobs
 from flowyarn.system.standard_streams import print_to_stderr
+from flowyarn.system.termination import is_user_interrupt
 from flowyarn.system.uncaught import install_excepthook
 from flowyarn_engine.graph import build_stream_graph
 from flowyarn_engine.graph.job_file import is_recorded, write_job
@@ -168,13 +169,14 @@ def _per_job_rest(
 
     Raises:
         ClusterUnreachableError: If the command needs a connection and cannot get one. The cluster
-            is then killed, unless its JobManager is failing over. The error reports which.
+            is then killed, unless its JobManager is failing over or YARN cannot be queried. The
+            error's detail reports whether the cluster was killed.
     """
     direct = cluster.rest_at(address)  # a short job may end and delete the credentials
-    if not connection_failure(address.rest):
-        return direct
     must_connect = attached or needs_client
     try:
+        if not connection_failure(address.rest):
+            return direct
         return _await_connection(cluster) if must_connect else cluster.reconnect()
     except ApplicationGoneError as error:
         # The job client reads the stored result after its first request has failed. Behind a
@@ -202,9 +204,16 @@ def _per_job_rest(
         if isinstance(error, ClusterUnreachableError):
             warn_about_port(error, "the job may still be running")
         return direct
-    except KeyboardInterrupt:
-        cluster.kill()  # as during the deployment, because no interrupt handler knows the job yet
-        print_to_stderr(f"{cluster.application_id} was killed")
+    except KeyboardInterrupt as interrupt:
+        # No interrupt handler knows the job yet, and its IDs have not been printed.
+        if needs_client and is_user_interrupt(interrupt):
+            cluster.kill()
+            print_to_stderr(f"{cluster.application_id} was killed")
+        else:
+            print_to_stderr(
+                f"job {job_id} may still be running: end it with "
+                f"`yarn application -kill {cluster.application_id}`"
+            )
         raise
 
 

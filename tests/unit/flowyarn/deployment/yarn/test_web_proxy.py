@@ -25,6 +25,7 @@ from flowyarn.deployment.yarn.web_proxy import PortBlockedError
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, ClusterUnreachableError, JobNotFoundError
 from flowyarn.hadoop.application_directory import JobManagerAddress, JobResult
+from flowyarn.system.termination import Terminated
 
 ID = "application_1_0001"
 TOKEN = "0123456789abcdef"
@@ -315,6 +316,28 @@ def test_attached_job_waits_for_a_failover(
     with pytest.raises(ClusterUnreachableError, match=f"{ID} was not killed"):
         per_job_rest(cluster)
     assert not kills
+
+
+@pytest.mark.parametrize(
+    ("interrupt", "needs_client", "is_killed"),
+    [(KeyboardInterrupt, False, False), (KeyboardInterrupt, True, True), (Terminated, True, False)],
+)
+def test_interrupt_kills_only_a_job_that_needs_its_client_and_only_on_ctrl_c(
+    cluster: YarnCluster,
+    kills: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    interrupt: type[KeyboardInterrupt],
+    needs_client: bool,
+    is_killed: bool,
+) -> None:
+    def reconnect() -> None:
+        raise interrupt
+
+    monkeypatch.setattr(cluster, "reconnect", reconnect)
+    with pytest.raises(interrupt):
+        executors._per_job_rest(cluster, ADDRESS, JOB, True, needs_client)
+    assert bool(kills) == is_killed and ID in capsys.readouterr().err
 
 
 def test_ended_job_is_neither_killed_nor_requested_at_the_blocked_port(

@@ -11,15 +11,24 @@ import os
 from collections.abc import Mapping
 from typing import Final
 
-#: The variable that is set if `LC_ALL` is flowyarn's and not the user's.
+#: The variable that marks `LC_ALL` as set by flowyarn and not by the user.
 C_LOCALE_VARIABLE: Final = "FLOW_C_LOCALE"
 
 
 def c_locale_variables(user: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that select the C locale, unless the `user` has selected a locale."""
+    """Return the variables that select the C locale, unless `user` has a locale variable."""
     if any(name in ("LANG", "LOCPATH") or name.startswith("LC_") for name in user):
         return {}
     return {"LC_ALL": "C", C_LOCALE_VARIABLE: "1"}
+
+
+def jvm_locale_variables(user_name: str) -> dict[str, str]:
+    """Return the variables that keep the ApplicationMaster out of the C locale, if necessary.
+
+    The path of a container's directory includes the user's name. In the C locale, Java cannot load
+    classes from a path with non-ASCII characters.
+    """
+    return {} if user_name.isascii() else {"LANG": os.environ.get("LANG") or "C.UTF-8"}
 
 
 def restore_locale_variables() -> None:

@@ -50,6 +50,7 @@ from flowyarn.hadoop.application_directory import (
 from flowyarn.hadoop.hdfs import RETRY_TIMEOUT_VARIABLE
 from flowyarn.hadoop.security.kerberos import principal
 from flowyarn.hadoop.security.tokens import RENEWED_VARIABLE, Credentials, write_private
+from flowyarn.system.c_locale import jvm_locale_variables
 from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn_engine.entrypoint.yarn import supervisor
 
@@ -334,7 +335,11 @@ class YarnClusterDescriptor:
             task_manager_script=task_manager_script(
                 f"{python} -m {_TASK_MANAGER} --configDir .", self._prepared.base
             ),
-            master_environ={**self._options.master_variables, "BASH_ENV": f"./{PROFILE_FILE}"},
+            master_environ={
+                **jvm_locale_variables(hadoop.user),
+                **self._options.master_variables,
+                "BASH_ENV": f"./{PROFILE_FILE}",
+            },
             task_manager_environ={
                 **self._options.task_manager_variables,
                 CLASS_PATH_VARIABLE: hadoop.container_class_path,

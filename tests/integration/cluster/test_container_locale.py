@@ -17,6 +17,7 @@ from flowyarn.deployment.yarn.container_variables import (
     python_variables,
     script_start,
 )
+from flowyarn.system.c_locale import jvm_locale_variables
 
 #: The variables that a container inherits from the NodeManager or from the client.
 INHERITED = {"PATH": os.defpath, "LANG": "en_US.UTF-8"}
@@ -61,6 +62,24 @@ def test_shells_and_python_map_the_archive_only_in_the_users_locale(
     command = [*NODE, "bash", "-c", "bash .skein.sh"]
     subprocess.run(command, cwd=tmp_path, env=environ, check=True, timeout=DEADLINE_S)
     assert (tmp_path / "\xe4").read_bytes() == f"{f'{is_mapped} ' * 3}\xe4\n".encode()
+
+
+@pytest.mark.external
+@pytest.mark.parametrize("user_name", ["miller", "m\xfcller"])
+def test_jvm_can_use_the_container_directory_of_any_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, user_name: str
+) -> None:
+    if not (java := shutil.which("java")):
+        pytest.skip("needs Java")
+    monkeypatch.delenv("LANG", raising=False)
+    (directory := tmp_path / user_name).mkdir()
+    environ = master_variables(jvm_locale_variables(user_name))
+    assert (environ.get("LC_ALL") == "C") == user_name.isascii()
+    command = [java, "-Dfile.encoding=UTF-8", "-XshowSettings:properties", "-version"]
+    ran = subprocess.run(
+        command, cwd=directory, env=environ, capture_output=True, check=True, timeout=DEADLINE_S
+    )
+    assert f"/{user_name}\n".encode() in ran.stderr
 
 
 @pytest.mark.parametrize("name", ["LANG", "LC_ALL", "LC_TIME", "LOCPATH"])

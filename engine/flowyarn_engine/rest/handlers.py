@@ -83,7 +83,11 @@ class JobHandlers:
     async def jobs_overview(self, request: Request) -> Response:
         """Return a summary of every job. Running jobs are listed first."""
         jobs = sorted(self._summaries(), key=lambda job: job["end-time"] >= 0)
-        jobs = [await _as_permitted(request, job) for job in jobs]
+        # An archived job quotes no logs, and the fields of its overview may have any type.
+        archived = set(self._jobs.archives)
+        jobs = [
+            job if job["jid"] in archived else await _as_permitted(request, job) for job in jobs
+        ]
         restarts = {"jobmanager-restarts": self._jobs.restarts} if self._jobs.restarts else {}
         return JSONResponse({"jobs": jobs, **restarts})
 

@@ -5,7 +5,8 @@ finding is cleared. No rule may report a job that is merely starting, processing
 rescaling or checkpointing under load.
 
 Findings are visible to everyone who can view the job. They must not contain records or error
-messages, which only the job's owner may see.
+messages, which only the job's owner may see. The exception is `excluded-host`, whose error message
+the REST API removes for clients that may not read logs.
 
 The functions are pure, and `health_monitor.py` takes the snapshots. Timestamps are in milliseconds
 since the epoch, and ratios range from 0 to 1.

@@ -18,6 +18,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.jobmanager.drivers.worker_events import WorkerEvents
 from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.monitoring import archive
 from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
 from flowyarn_engine.rest.access import Access, peer_user
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
@@ -179,6 +180,22 @@ def test_cause_of_a_failed_start_requires_access_to_logs(
     overview, *jobs = bodies = asyncio.run(asyncio.wait_for(run(), DEADLINE_S))
     assert ["a line of the log" in body for body in bodies] == [may_read] * 3
     assert "failed-starts" in overview and all("the last start failed" in job for job in jobs)
+
+
+@pytest.mark.parametrize("fields", [{"diagnosis": [{}]}, {"waiting": None}, {"excluded-hosts": 1}])
+def test_archive_with_unexpected_fields_does_not_break_the_job_list(fields: dict[str, Any]) -> None:
+    times = {"start-time": 1, "end-time": 2, "duration": 1}
+    job = {"jid": "a" * 32, "name": "n", "state": "FINISHED", "tasks": {}, **times, **fields}
+
+    async def run() -> Any:
+        manager = JobManager(Configuration(), SystemClock(), epoch="e")
+        stored = archive.read(archive.serialize({archive.OVERVIEW: {"jobs": [job]}}))
+        manager.archives = {stored.job_id: stored}
+        transport = httpx.ASGITransport(create_app(manager, Configuration(), token="t"))
+        async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
+            return (await client.get("/jobs/overview")).json()
+
+    assert asyncio.run(run()) == {"jobs": [job]}
 
 
 def test_request_from_a_page_on_another_localhost_port_is_rejected_as_cross_origin() -> None:

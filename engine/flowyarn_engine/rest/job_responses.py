@@ -95,8 +95,8 @@ def without_logs(job: Json) -> Json:
     """Return a job's summary or details without the log lines and exceptions that they quote."""
 
     def cut(entry: Json, key: str, marker: str) -> Json:
-        start, found, _ = entry.get(key, "").partition(marker)
-        return {**entry, key: f"{start}{marker}{_HIDDEN_CAUSE}"} if found else entry
+        start, separator, _ = entry.get(key, "").partition(marker)
+        return {**entry, key: f"{start}{marker}{_HIDDEN_CAUSE}"} if separator else entry
 
     redacted = dict(cut(job, "waiting", LAST_START_FAILED))
     # In `Exclusion.reason`, the exception follows the first colon.

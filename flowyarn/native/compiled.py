@@ -1,13 +1,14 @@
-"""Loads flowyarn's compiled extension if it is available.
+"""Loads flowyarn's compiled extensions if they are available.
 
 Otherwise, a slower pure Python implementation is used. This happens if no compiler was available at
 installation, or if the client shipped the package to a cluster node that runs a different Python
-version. Setting the environment variable `FLOW_PYTHON_ONLY` also disables the extension.
+version. Setting the environment variable `FLOW_PYTHON_ONLY` also disables the extensions.
 """
 
 from __future__ import annotations
 
 import functools
+import importlib
 import os
 from typing import TYPE_CHECKING, Final
 
@@ -27,6 +28,20 @@ if not os.environ.get(PYTHON_ONLY):
         from flowyarn.native import kernel as kernel
     except ImportError as error:
         missing = str(error)
+
+
+@functools.cache
+def extension(name: str) -> ModuleType | None:
+    """Import the extension `flowyarn/native/NAME.pyx`, or return None if it is unavailable.
+
+    Only `kernel` is imported at startup, because most jobs need few of the others.
+    """
+    if kernel is None:
+        return None
+    try:
+        return importlib.import_module(f"flowyarn.native.{name}")
+    except ImportError:
+        return None
 
 
 @functools.cache

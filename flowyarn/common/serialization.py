@@ -153,8 +153,13 @@ class DeserializationSchema(ABC):
             messages: The messages to deserialize.
 
         Returns:
-            A record batch with one row per message, or None to fall back to `deserialize_all`. An
-            implementation must also return None if any message is corrupt or is to be skipped.
+            A record batch with the records of all messages in order, or None to fall back to
+            `deserialize_all`. An implementation must return None if `deserialize` would raise an
+            exception for a message. The batch has one column per field, optionally followed by:
+
+            - `$kind` (int8), the value of each row's `RowKind`. By default, all rows are inserts.
+            - `$message` (int32), the index of each row's message. This column is required unless
+              each message has exactly one row.
         """
         return None
 

@@ -50,6 +50,9 @@ _FLOAT = pa.float32()
 
 #: The last column of a changelog, which contains `RowKind` values.
 ROW_KIND = pa.field("$kind", pa.int8())
+#: The column of a deserialized batch that holds the index of each row's message. See
+#: `DeserializationSchema.deserialize_columns`.
+MESSAGE_INDEX = pa.field("$message", pa.int32())
 
 _BASIC_TYPES: dict[BasicType, pa.DataType] = {
     BasicType.STRING: pa.string(),

@@ -54,7 +54,9 @@ class JsonLineReader(FileSplitReader):
             return None
         columns = self._schema.deserialize_columns(lines)
         if columns is not None:
-            return RecordBatch.from_columns(columns, self._type)
+            from flowyarn.formats.columnar_fallback import batch_of
+
+            return batch_of(columns, self._type)
         try:
             rows = [row for row in map(self._schema.deserialize, lines) if row is not None]
         except InputError as error:

@@ -367,7 +367,8 @@ class _Reader(SourceReader[HybridSplit]):
             return InputStatus.NOTHING_AVAILABLE
         polled = self._reader.poll_next(max_rows)
         if isinstance(polled, SplitBatch):
-            return polled._replace(split_id=_id(self._index, polled.split_id))
+            splits = [(_id(self._index, split_id), length) for split_id, length in polled.splits]
+            return polled._replace(split_id=_id(self._index, polled.split_id), splits=tuple(splits))
         if polled is InputStatus.END_OF_INPUT and self._index + 1 < len(self._sources):
             self.close()
             self._context.send_event(_Finished(self._index))

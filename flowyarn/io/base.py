@@ -129,19 +129,22 @@ class InputStatus(Enum):
 
 
 class SplitBatch(NamedTuple):
-    """A batch of records from one split.
+    """A batch of records from one split, or from several splits in turn.
 
     Attributes:
         split_id: The ID of the split. Watermarks are generated per split.
         batch: The records in order, or None if there are no records (to report only `finished`).
         finished: Whether the split is exhausted and no longer holds back the watermark.
         side: The ID of an output tag and the records for that side output, or None.
+        splits: The ID and the number of records of each split in `batch`, in order. By default, all
+            records belong to `split_id`. `finished` always refers to `split_id`.
     """
 
     split_id: str
     batch: RecordBatch | None
     finished: bool = False
     side: tuple[str, RecordBatch] | None = None
+    splits: tuple[tuple[str, int], ...] = ()
 
 
 class SplitEnumeratorContext(Protocol):

@@ -437,7 +437,7 @@ def join(batches: Sequence[RecordBatch]) -> RecordBatch:
     return RecordBatch(
         rows,
         columns,
-        _joined_timestamps(batches),
+        joined_timestamps(batches),
         keys,
         first.type_info,
         tuple(watermarks),
@@ -466,7 +466,8 @@ def _joined_numbers(batches: Sequence[RecordBatch]) -> KeyIds | None:
     return KeyIds(key_ids[0].key_index, np.concatenate([ids.numbers for ids in key_ids]))
 
 
-def _joined_timestamps(batches: Sequence[RecordBatch]) -> array[int] | None:
+def joined_timestamps(batches: Sequence[RecordBatch]) -> array[int] | None:
+    """Concatenate the timestamps of batches, or return None if no batch has timestamps."""
     if all(batch.timestamps is None for batch in batches):
         return None
     joined = array("q")

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, NamedTuple
+from typing import Any
 from unittest import mock
+
+from kafka_messages import run_of
 
 from flowyarn.common.types import Row, RowKind
 from flowyarn.connectors.kafka.records import Decoder
@@ -22,30 +24,6 @@ from flowyarn.table.plan.settings import Settings
 from flowyarn.table.runtime.evaluation.calculation import Calculation
 from flowyarn.table.session.sink_planning import Insertion, written
 from flowyarn.table.table_descriptor import FormatDescriptor
-
-
-class _Message(NamedTuple):
-    """A stand-in for a message of confluent-kafka."""
-
-    payload: bytes | None
-
-    def value(self) -> bytes | None:
-        return self.payload
-
-    def timestamp(self) -> tuple[int, int]:
-        return 1, 0
-
-    def topic(self) -> str:
-        return "t"
-
-    def partition(self) -> int:
-        return 0
-
-    def key(self) -> None:
-        return None
-
-    offset = partition
-    headers = leader_epoch = key
 
 
 def _table(format_name: str, columns: str, options: Mapping[str, str]) -> Relation:
@@ -118,16 +96,16 @@ class TableDecoder:
 
     def changes(self, messages: Sequence[bytes | None]) -> list[tuple[str, Any]]:
         """Decode messages as one batch of rows."""
-        stand_ins: list[Any] = list(map(_Message, messages))
-        batch, _ = self._decoder.batch(stand_ins)
-        return [] if batch is None else self._converted(batch.rows())
+        decoded, _ = self._decoder.rows([run_of(messages)])
+        return self._converted(decoded.batch.rows())
 
     def columnar_changes(self, messages: Sequence[bytes | None]) -> list[tuple[str, Any]] | None:
         """Decode messages as one columnar batch. Return None if the format declines."""
-        stand_ins: list[Any] = list(map(_Message, messages))
         # The formats decline small batches.
-        batch = self._decoder.columns(stand_ins * (MESSAGES_MIN // len(messages) + 1))
-        return None if batch is None else self._converted(batch.rows()[: len(messages)])
+        decoded = self._decoder.columns([run_of(messages)] * (MESSAGES_MIN // len(messages) + 1))
+        if decoded is None:
+            return None
+        return self._converted(decoded.batch.rows()[: decoded.records_before(len(messages))])
 
     def _converted(self, rows: Sequence[Any]) -> list[tuple[str, Any]]:
         kinds = [row.get_row_kind() if isinstance(row, Row) else RowKind.INSERT for row in rows]

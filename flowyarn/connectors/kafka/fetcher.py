@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.kafka.client import Connection, make_client
+from flowyarn.connectors.kafka.fetched import Fetch, Parts, fetch_of
 from flowyarn.connectors.kafka.offsets import KafkaTopicPartition
 from flowyarn.connectors.kafka.partitions import Cluster
 from flowyarn.errors import FlowyarnError
@@ -29,8 +30,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The default of `max.poll.records`, small enough for a fetch to fit in the CPU cache.
-FETCHED_MESSAGES: Final = 1000
+#: The default of `max.poll.records`. Vectorized operators have a fixed cost per batch.
+FETCHED_MESSAGES: Final = 10_000
 
 #: The time in seconds that the fetcher thread waits for a message before it runs queued commands.
 FETCH_TIMEOUT_S: Final = 0.1
@@ -88,10 +89,11 @@ class Fetcher(threading.Thread):
         ends: The end offset of each partition, updated by `refresh_end_offsets`.
     """
 
-    def __init__(self, settings: ReaderSettings, wake: Callable[[], None]) -> None:
+    def __init__(self, settings: ReaderSettings, parts: Parts, wake: Callable[[], None]) -> None:
         from confluent_kafka import Consumer
 
         super().__init__(name="kafka-fetcher", daemon=True)
+        self._parts = parts
         self._wake = wake
         self._commit_interval_ms = settings.commit_interval_ms
         self._count = settings.fetched_messages
@@ -155,7 +157,7 @@ class Fetcher(threading.Thread):
                 woken_s = time.monotonic()
                 self._wake()
 
-    def poll(self, max_messages: int) -> list[Message] | None:
+    def poll(self, max_messages: int) -> Fetch | None:
         """Return up to `max_messages` messages from any partitions, or `None` if none are
         available.
 
@@ -169,13 +171,13 @@ class Fetcher(threading.Thread):
         max_messages = min(max_messages, self._count)
         awaited, self._awaited = self._awaited, None
         if awaited is not None:
-            return [awaited, *self._take(max_messages - 1)]
+            return fetch_of([awaited, *self._take(max_messages - 1)], self._parts)
         messages = self._take(max_messages)
         if not messages:
             self._waits = True
             self._begin_to_wait.release()
             return None
-        return messages
+        return fetch_of(messages, self._parts)
 
     def _take(self, max_messages: int) -> list[Message]:
         """Return prefetched messages only. With a timeout, the client would wait for a full

@@ -3,6 +3,9 @@
 Messages are polled from the client (`fetcher.py`) and deserialized on the task thread. The position
 of a partition, which is the offset after its last emitted record, is therefore always known.
 
+The messages of all partitions in a poll are deserialized together, and a batch may span partitions.
+A batch always contains all records of its messages, so a checkpoint never divides a message.
+
 The consumer does not join a consumer group because flowyarn assigns the partitions. Offsets are
 committed so that consumer lag can be monitored. Recovery uses the offsets in checkpoints.
 """
@@ -14,16 +17,18 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
 from flowyarn.connectors.kafka.client import is_transient
+from flowyarn.connectors.kafka.fetched import Event, Fetch, Run
 from flowyarn.connectors.kafka.fetcher import Fetcher, ReaderSettings
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
 from flowyarn.connectors.kafka.records import (
+    Decoded,
     Decoder,
     DeserializationFailure,
     KafkaRecordDeserializationSchema,
+    Segment,
     batch_of,
     place,
 )
@@ -38,7 +43,7 @@ from flowyarn.io.source_reader import COLUMN_ROWS_FACTOR
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:
-    from confluent_kafka import KafkaError, Message
+    from confluent_kafka import KafkaError
 
 logger = logging.getLogger(__name__)
 
@@ -47,10 +52,8 @@ class _Partition:
     """The read state of one partition.
 
     Attributes:
-        messages: The messages of the current fetch.
+        messages: The fetched messages, or None if all of them have been emitted.
         next: The index of the first message that has not been emitted.
-        columns: The same messages as a columnar batch with one row each, if the schema supports
-            that.
         offset: The offset of the next message to emit.
         fetched: The offset after `messages` and any transaction markers that follow them.
         ended: Whether the split ends after `messages`.
@@ -63,9 +66,8 @@ class _Partition:
         self.split_id = split.split_id
         self.stop = split.stop
         self.offset = self.fetched = split.offset
-        self.messages: list[Message] = []
+        self.messages: Run | None = None
         self.next = 0
-        self.columns: RecordBatch | None = None
         self.paused = False
         self.ended = False
         self.saw_eof = False
@@ -75,18 +77,29 @@ class _Partition:
         """The split at the current offset."""
         return replace(self._split, offset=self.offset)
 
-    def add(self, messages: list[Message]) -> None:
+    @property
+    def buffered(self) -> int:
+        """The number of fetched messages that have not been emitted."""
+        return 0 if self.messages is None else len(self.messages) - self.next
+
+    def peek(self, count: int) -> Run:
+        """Return the next `count` buffered messages."""
+        assert self.messages is not None, "no message is buffered"
+        return self.messages.slice(self.next, self.next + count)
+
+    def add(self, messages: Run) -> None:
         """Append fetched messages, dropping any at or beyond the stopping offset."""
         if self.ended:
             return
         stop = self.stop
-        self.fetched = messages[-1].offset() + 1
+        self.fetched = messages.offsets[-1] + 1
         if stop is not None and self.fetched > stop:
-            messages = messages[: bisect_left(messages, stop, key=lambda message: message.offset())]
+            messages = messages.slice(0, bisect_left(messages.offsets, stop))
             self.fetched = stop
             self.ended = True
-        self.messages = self.messages[self.next :] + messages
-        self.next = 0
+        if self.buffered:
+            messages = self.peek(self.buffered).followed_by(messages)
+        self.messages, self.next = messages, 0
 
     def end_at(self, offset: int) -> None:
         """Handle a partition EOF event. `offset` is the offset of the next record to be written."""
@@ -96,13 +109,17 @@ class _Partition:
             offset = stop
             self.ended = True
         self.fetched = max(self.fetched, offset)
-        if self.next == len(self.messages):
-            self.settle()
+        self.advance(0)
 
-    def settle(self) -> None:
-        """Clear the fully emitted buffer and advance to the fetched offset."""
-        self.messages, self.next = [], 0
-        self.offset = self.fetched
+    def advance(self, count: int) -> None:
+        """Mark the next `count` buffered messages as emitted."""
+        if count == self.buffered:
+            self.messages, self.next = None, 0
+            self.offset = self.fetched
+        elif count:
+            assert self.messages is not None, "no message is buffered"
+            self.next += count
+            self.offset = self.messages.offsets[self.next - 1] + 1
 
 
 class KafkaReader(SourceReader[KafkaPartitionSplit]):
@@ -126,16 +143,19 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         self._settings = settings
         self._decoder = Decoder(schema, settings.skips_unreadable, context.prefers_columns)
         self._partitions: dict[tuple[str, int], _Partition] = {}
-        # Set until the reader is assigned a second partition, so that messages need no grouping.
-        self._single_partition: tuple[str, int] | None = None
-        #: Queue of the partitions that have messages to emit or have ended.
-        self._ready: deque[_Partition] = deque()
+        #: The partitions that have messages to emit or have ended, as an ordered set.
+        self._ready: dict[_Partition, None] = {}
+        #: The ready partitions that are emitted before the next poll. None of them is paused.
+        self._queue: deque[_Partition] = deque()
+        #: The messages of `_queue`, and the number of emitted messages in the first segment.
+        self._segments: deque[Segment] = deque()
+        self._emitted = 0
         self._no_more_splits = False
         # Checkpoint ID -> offsets to commit when the checkpoint completes.
         self._positions: dict[int, dict[tuple[str, int], int]] = {}
         # Final offsets of finished partitions, to be committed to the consumer group.
         self._finished: dict[tuple[str, int], int] = {}
-        self._fetcher = (make_fetcher or Fetcher)(settings, context.wake)
+        self._fetcher = (make_fetcher or Fetcher)(settings, self._decoder.parts, context.wake)
         self._commit_at_ms = 0
         group = context.metric_group
         self._errors = group.counter("numRecordsInErrors")
@@ -150,7 +170,6 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     def add_splits(self, splits: Sequence[KafkaPartitionSplit]) -> None:
         for split in splits:
             key = split.topic, split.partition
-            self._single_partition = None if self._partitions or self._finished else key
             self._partitions[key] = _Partition(split)
             self._register_partition_metrics(self._partitions[key])
         self._fetcher.assign([(split.topic, split.partition, split.offset) for split in splits])
@@ -169,7 +188,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
 
     def _lag(self, partition: _Partition) -> int:
         unfetched = self._fetcher.ends.get(partition.key, 0) - partition.fetched
-        return len(partition.messages) - partition.next + max(unfetched, 0)
+        return partition.buffered + max(unfetched, 0)
 
     def pending_splits(self) -> list[str]:
         """Return the split IDs of the partitions whose lag is positive or not yet known."""
@@ -196,6 +215,8 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             ]
             for _, partition in selected:
                 partition.paused = paused
+                if partition in self._queue:
+                    self._queue.clear()  # the next poll deserializes the other partitions again
             if selected:
                 self._fetcher.pause([key for key, _ in selected], paused)
 
@@ -204,63 +225,51 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             self._commit_by_time(self._settings.commit_interval_ms)
         # Poll a large batch for a columnar schema, even if it is later converted to rows.
         max_messages = self._settings.fetched_messages if self._decoder.has_columns else max_rows
-        while True:
-            for _ in range(len(self._ready)):
-                partition = self._ready[0]
-                if partition.paused:
-                    self._ready.rotate(-1)
-                    continue
-                return self._take(partition, max_rows)
-            fetched = self._fetcher.poll(max_messages)
-            if fetched is None:
-                break
-            self._distribute(fetched)
-        if self._no_more_splits and not self._partitions:
-            return InputStatus.END_OF_INPUT
-        return InputStatus.NOTHING_AVAILABLE
+        while not (self._queue or self._fill_queue()):
+            fetch = self._fetcher.poll(max_messages)
+            if fetch is None:
+                if self._no_more_splits and not self._partitions:
+                    return InputStatus.END_OF_INPUT
+                return InputStatus.NOTHING_AVAILABLE
+            self._distribute(fetch)
+        return self._take(max_rows)
 
-    def _distribute(self, messages: list[Message]) -> None:
+    def _fill_queue(self) -> bool:
+        """Queue the ready partitions that are not paused, and return whether there are any."""
+        queue = [partition for partition in self._ready if not partition.paused]
+        runs = [partition.peek(partition.buffered) for partition in queue if partition.buffered]
+        self._segments = deque(self._decoder.segments(runs) if runs else ())
+        self._emitted = 0
+        self._queue.extend(queue)
+        return bool(queue)
+
+    def _distribute(self, fetch: Fetch) -> None:
         """Append fetched messages to the buffers of their partitions."""
-        # Unbound methods in `map` take a quarter of the time of `methodcaller`.
-        message_class = type(messages[0])
-        errors: list[Message] = []
-        if any(map(message_class.error, messages)):
-            errors = [entry for entry in messages if entry.error() is not None]
-            messages = [entry for entry in messages if entry.error() is None]
-        groups: dict[tuple[str, int], list[Message]] = {}
-        if self._single_partition is not None:
-            groups = {self._single_partition: messages} if messages else {}
-        else:
-            # Messages of a partition are contiguous. `groupby` finds these runs without executing
-            # Python code per message.
-            for topic, topic_messages in groupby(messages, message_class.topic):
-                for partition, run in groupby(topic_messages, message_class.partition):
-                    groups.setdefault((topic, partition), []).extend(run)
-        for key, group in groups.items():
-            entry = self._partitions.get(key)
-            if entry is not None:  # drop messages of a partition that has already ended
-                entry.add(group)
-                self._make_ready(entry)
-        for message in errors:
-            self._on_error(message)
+        for run in fetch.runs:
+            partition = self._partitions.get((run.topic, run.partition))
+            if partition is not None:  # drop messages of a partition that has already ended
+                partition.add(run)
+                self._make_ready(partition)
+        for event in fetch.events:
+            self._on_event(event)
 
-    def _on_error(self, message: Message) -> None:
+    def _on_event(self, event: Event) -> None:
         """Handle a partition EOF event or an error reported by the client."""
-        error = message.error()
-        partition = self._partitions.get((message.topic(), message.partition()))
+        error = event.error
+        partition = self._partitions.get((event.topic, event.partition))
         if error.name() == "_PARTITION_EOF":
             if partition is not None:
-                partition.end_at(message.offset())
+                partition.end_at(event.offset)
                 self._make_ready(partition)
             return
         if is_transient(error) or error.name() == "GROUP_AUTHORIZATION_FAILED":
             # Reading requires no permissions on the group. Only offset commits fail without them.
             logger.warning("Kafka: %s", error.str())
             return
-        raise self._failure(error, partition, message)
+        raise self._failure(error, partition, event.topic)
 
     def _failure(
-        self, error: KafkaError, partition: _Partition | None, message: Message
+        self, error: KafkaError, partition: _Partition | None, topic: str | None
     ) -> InputError:
         if error.name() == "_AUTO_OFFSET_RESET" and partition is not None:
             split = partition.split
@@ -274,7 +283,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
                 "KafkaOffsetsInitializer.earliest(); increase the topic's retention.ms to "
                 "retain records during job downtime",
             )
-        place = message.topic() or "the topic"
+        place = topic or "the topic"
         hints = {
             "TOPIC_AUTHORIZATION_FAILED": "grant the user the READ and DESCRIBE ACLs on the topic",
             "UNKNOWN_TOPIC_OR_PART": "the topic was deleted while the job was running or before "
@@ -286,43 +295,54 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         )
 
     def _make_ready(self, partition: _Partition) -> None:
-        if partition not in self._ready and (
-            partition.next < len(partition.messages) or partition.ended
-        ):
-            self._ready.append(partition)
+        if partition.buffered or partition.ended:
+            self._ready[partition] = None
 
-    def _take(self, partition: _Partition, max_rows: int) -> SplitBatch | InputStatus:
-        """Emit the next batch of a partition, marking the split as finished after its last
-        message.
-        """
-        if partition.next == 0 and partition.messages:
-            partition.columns = self._decoder.columns(partition.messages)
-        if partition.columns is not None and not self._context.prefers_rows:
+    def _take(self, max_rows: int) -> SplitBatch | InputStatus:
+        """Emit the next batch. It ends with the last message of a split that has ended."""
+        size, columns = self._segments[0] if self._segments else (0, None)
+        if columns is not None and not self._context.prefers_rows:
             max_rows *= COLUMN_ROWS_FACTOR
-        messages = partition.messages[partition.next : partition.next + max_rows]
-        batch = side = None
-        if messages:
-            if partition.columns is not None:
-                batch = partition.columns.slice(partition.next, len(messages))
-            else:
-                batch, unreadable = self._decoder.batch(messages)
-                if unreadable:
-                    side = self._skip_failures(unreadable)
-            partition.next += len(messages)
-            partition.offset = messages[-1].offset() + 1
-        split_id = partition.split_id
-        if partition.next < len(partition.messages):
-            return SplitBatch(split_id, batch, side=side)
-        self._ready.popleft()
-        partition.settle()
-        if partition.ended:
-            del self._partitions[partition.key]
-            self._finished[partition.key] = partition.offset
-            self._fetcher.unassign(partition.key)
-            return SplitBatch(split_id, batch, finished=True, side=side)
-        if batch is None and side is None:
+        counts = self._next_counts(min(max_rows, size - self._emitted))
+        decoded, start, side = columns, self._emitted, None
+        if columns is None and any(counts.values()):
+            runs = [partition.peek(count) for partition, count in counts.items() if count]
+            decoded, unreadable = self._decoder.rows(runs)
+            start, side = 0, self._skip_failures(unreadable) if unreadable else None
+        batch, splits = (None, ()) if decoded is None else _records(decoded, start, counts)
+        self._advance(counts)
+        last = next(reversed(counts))
+        finished = last.ended and not last.buffered
+        if finished:
+            del self._partitions[last.key]
+            self._finished[last.key] = last.offset
+            self._fetcher.unassign(last.key)
+        elif batch is None and side is None:
             return InputStatus.MORE_AVAILABLE
-        return SplitBatch(split_id, batch, side=side)
+        if len(splits) == 1 and splits[0][0] == last.split_id:
+            splits = ()
+        return SplitBatch(last.split_id, batch, finished, side, splits)
+
+    def _next_counts(self, max_messages: int) -> dict[_Partition, int]:
+        """Return the number of messages that each partition contributes to the next batch."""
+        counts = {}
+        for partition in self._queue:
+            counts[partition] = min(partition.buffered, max_messages)
+            max_messages -= counts[partition]
+            if partition.ended or not max_messages:
+                break
+        return counts
+
+    def _advance(self, counts: dict[_Partition, int]) -> None:
+        """Move past the messages of an emitted batch."""
+        for partition, count in counts.items():
+            partition.advance(count)
+            self._emitted += count
+            if not partition.buffered:
+                del self._ready[self._queue.popleft()]
+        if self._segments and self._emitted == self._segments[0].size:
+            self._segments.popleft()
+            self._emitted = 0
 
     def _skip_failures(
         self, unreadable: list[DeserializationFailure]
@@ -374,3 +394,17 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         if self._settings.commit_interval_ms is not None:
             self._fetcher.commit(self._offsets())
         self._fetcher.stop()
+
+
+def _records(
+    decoded: Decoded, start: int, counts: dict[_Partition, int]
+) -> tuple[RecordBatch | None, tuple[tuple[str, int], ...]]:
+    """Return the records of the counted messages from index `start`, and `SplitBatch.splits`."""
+    first = end = decoded.records_before(start)
+    splits = []
+    for partition, count in counts.items():
+        start += count
+        if length := decoded.records_before(start) - end:
+            splits.append((partition.split_id, length))
+            end += length
+    return decoded.batch.slice(first, end - first) if splits else None, tuple(splits)

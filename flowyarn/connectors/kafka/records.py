@@ -4,28 +4,40 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from array import array
+from bisect import bisect_left
 from collections.abc import Sequence
+from itertools import groupby, repeat
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.serialization import DeserializationSchema
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import TypeInformation, Types
+from flowyarn.connectors.kafka.fetched import (
+    Parts,
+    Run,
+    between,
+    concatenated,
+    concatenated_numbers,
+    has_none,
+)
 from flowyarn.errors import (
     ConfigurationError,
     FlowyarnError,
     InputError,
     ServiceError,
 )
-from flowyarn.records.batch import RecordBatch
+from flowyarn.records.batch import RecordBatch, join
 
 if TYPE_CHECKING:
-    from confluent_kafka import Message
+    from flowyarn.connectors.kafka.columns import Columns
 
 
 #: Errors that are not caused by a malformed message.
 _NON_DATA_ERRORS: Final = (ConfigurationError, ServiceError)
 #: The Java client's names, indexed by librdkafka's timestamp type.
-_TIMESTAMP_TYPES: Final = ("NoTimestampType", "CreateTime", "LogAppendTime")
+TIMESTAMP_TYPES: Final = ("NoTimestampType", "CreateTime", "LogAppendTime")
+#: The number of parts into which a tolerant decoder divides messages to isolate an invalid one.
+_SEARCH_PARTS: Final = 16
 
 
 class KafkaRecord(NamedTuple):
@@ -89,7 +101,7 @@ class KafkaRecordDeserializationSchema(ABC):
     """
 
     returns_lists = False
-    _reads_details = False  # whether `deserialize` requires a `DetailedRecord`
+    _parts = Parts(keys=True, headers=True)
 
     def open(self) -> None:  # noqa: B027
         """Initialize the schema. Called once per subtask, before the first message."""
@@ -110,8 +122,8 @@ class KafkaRecordDeserializationSchema(ABC):
         """Return the value schema with which `_columns` reads, or None if there is none."""
         return None
 
-    def _columns(self, messages: list[Message]) -> RecordBatch | None:
-        """Return one record per message in columnar form, or None to use `deserialize`."""
+    def _columns(self, runs: Sequence[Run]) -> Columns | None:
+        """Return the records of all messages in columnar form, or None to use `deserialize`."""
         return None
 
     @staticmethod
@@ -158,6 +170,8 @@ class KafkaRecordDeserializationSchema(ABC):
 class ValueOnly(KafkaRecordDeserializationSchema):
     """Value-only schema. `Decoder` passes values to the wrapped schema in batches."""
 
+    _parts = Parts()
+
     def __init__(self, schema: DeserializationSchema) -> None:
         if type(schema).is_end_of_stream is not DeserializationSchema.is_end_of_stream:
             raise ConfigurationError(
@@ -179,15 +193,15 @@ class ValueOnly(KafkaRecordDeserializationSchema):
     def _columnar_value_schema(self) -> DeserializationSchema:
         return self.schema
 
-    def _columns(self, messages: list[Message]) -> RecordBatch | None:
-        values = [message.value() for message in messages]
-        columns = None if None in values else self.schema.deserialize_columns(values)
-        if columns is None:
-            return None
-        return RecordBatch.from_columns(columns, self.get_produced_type())
+    def _columns(self, runs: Sequence[Run]) -> Columns | None:
+        from flowyarn.connectors.kafka.columns import read_columns
+
+        return read_columns(self.schema, concatenated([run.values for run in runs]))
 
 
 class _KeyAndValue(KafkaRecordDeserializationSchema):
+    _parts = Parts(keys=True)
+
     def __init__(self, key: DeserializationSchema, value: DeserializationSchema) -> None:
         self._key = key
         self._value = value
@@ -208,12 +222,36 @@ class _KeyAndValue(KafkaRecordDeserializationSchema):
 
 
 class _WholeRecord(_KeyAndValue):
+    _parts = Parts(keys=True, headers=True)
+
     def deserialize(self, record: KafkaRecord) -> Any:
         key, value = super().deserialize(record)
         return record._replace(key=key, value=value)
 
     def get_produced_type(self) -> TypeInformation:
         return Types.PICKLED_BYTE_ARRAY()
+
+
+class Decoded(NamedTuple):
+    """The records of consecutive messages.
+
+    Attributes:
+        sources: The index of each record's message, or None if each message has exactly one record.
+    """
+
+    batch: RecordBatch
+    sources: Any
+
+    def records_before(self, message_index: int) -> int:
+        """Return the number of records in the messages before the one at `message_index`."""
+        return message_index if self.sources is None else bisect_left(self.sources, message_index)
+
+
+class Segment(NamedTuple):
+    """A number of consecutive messages, with their columns or None if they must be read as rows."""
+
+    size: int
+    columns: Decoded | None
 
 
 class Decoder:
@@ -226,6 +264,7 @@ class Decoder:
 
     Attributes:
         has_columns: Whether columnar deserialization is supported by the schema and enabled.
+        parts: The optional parts that the messages must have.
     """
 
     def __init__(
@@ -236,7 +275,8 @@ class Decoder:
     ) -> None:
         self._schema = schema
         self._tolerant = tolerant
-        self._record_of = detailed_record_of if schema._reads_details else record_of
+        # A `DeserializationFailure` contains the whole message.
+        self.parts = schema._parts._replace(keys=True, headers=True) if tolerant else schema._parts
         self._type = schema.get_produced_type()
         self._values = schema.schema if isinstance(schema, ValueOnly) else None
         self.has_columns = False
@@ -247,47 +287,79 @@ class Decoder:
             )
         schema.open()
 
-    def columns(self, messages: list[Message]) -> RecordBatch | None:
-        """Return a columnar batch with one row per message, or None if `batch` must be used."""
-        batch = self._schema._columns(messages) if self.has_columns else None
-        return None if batch is None else batch.with_timestamps(_timestamps(messages))
+    def columns(self, runs: Sequence[Run]) -> Decoded | None:
+        """Return the records of all messages as columns, or None if `rows` must be used."""
+        columns = self._schema._columns(runs) if self.has_columns else None
+        if columns is None:
+            return None
+        import numpy as np
 
-    def batch(
-        self, messages: list[Message]
-    ) -> tuple[RecordBatch | None, list[DeserializationFailure]]:
-        """Deserialize the messages of one partition into a batch and a list of failures.
+        from flowyarn.records.arrow import with_row_kinds
 
-        The batch is None if all messages are skipped. Unless the decoder is `tolerant`, a message
-        that cannot be deserialized raises an error that includes its topic, partition and offset. A
-        `FlowyarnError` from the schema is converted to an `InputError`. Other exceptions keep their
-        type.
+        fields, kinds, sources = columns
+        times = _timestamps(runs)
+        if times is not None and sources is not None:
+            times = array("q", np.frombuffer(times, np.int64)[sources].tobytes())
+        if kinds is None:
+            return Decoded(RecordBatch.from_columns(fields, self._type, times), sources)
+        changelog = with_row_kinds(fields, kinds)
+        return Decoded(RecordBatch.from_changelog(changelog, self._type, times), sources)
+
+    def segments(self, runs: Sequence[Run]) -> list[Segment]:
+        """Read messages as columns where possible. A tolerant decoder isolates invalid messages."""
+        whole = Segment(sum(map(len, runs)), self.columns(runs))
+        if whole.columns is not None or not (self._tolerant and self.has_columns):
+            return [whole]
+        segments = self._divided(runs, whole.size)
+        groups = groupby(segments, lambda segment: segment.columns is None)
+        return [_joined(list(group)) for _, group in groups]
+
+    def _divided(self, runs: Sequence[Run], size: int) -> list[Segment]:
+        """Read the parts of messages that the schema has declined as a whole."""
+        if size == 1:
+            return [Segment(size, None)]
+        step = -(-size // _SEARCH_PARTS)
+        parts = [between(runs, start, start + step) for start in range(0, size, step)]
+        results = [Segment(sum(map(len, part)), self.columns(part)) for part in parts]
+        if all(result.columns is None for result in results):
+            return results  # the cause is probably not a few invalid messages
+        segments = []
+        for part, result in zip(parts, results, strict=True):
+            segments += self._divided(part, result.size) if result.columns is None else [result]
+        return segments
+
+    def rows(self, runs: Sequence[Run]) -> tuple[Decoded, list[DeserializationFailure]]:
+        """Deserialize messages into rows and a list of failures.
+
+        Unless the decoder is `tolerant`, a message that cannot be deserialized raises an error that
+        includes its topic, partition and offset. A `FlowyarnError` from the schema is converted to
+        an `InputError`. Other exceptions keep their type.
         """
         unreadable: list[DeserializationFailure] = []
         try:
-            rows = self._rows(messages)
+            rows = self._rows(runs)
         except _NON_DATA_ERRORS:
             raise
         except Exception as error:  # a schema may be user code
             if not self._tolerant:
-                self._explain(messages, error)
+                self._explain(_records_of(runs), error)
                 raise
-            rows = [self._row(message, unreadable) for message in messages]
+            rows = [self._row(record, unreadable) for record in _records_of(runs)]
+        sources = None
         if self._schema.returns_lists:
-            pairs = zip(messages, rows, strict=True)
-            messages = [message for message, records in pairs for _ in records or ()]
+            sources = [index for index, records in enumerate(rows) for _ in records or ()]
             rows = [row for records in rows for row in records or ()]
-        elif None in rows:
-            indices = [index for index, row in enumerate(rows) if row is not None]
-            rows = [rows[index] for index in indices]
-            messages = [messages[index] for index in indices]
-        if not rows:
-            return None, unreadable
-        times = _timestamps(messages)
-        return RecordBatch(rows, None, times, type_info=self._type, private=True), unreadable
+        elif has_none(rows):
+            sources = [index for index, row in enumerate(rows) if row is not None]
+            rows = [rows[index] for index in sources]
+        times = _timestamps(runs)
+        if times is not None and sources is not None:
+            times = array("q", [times[index] for index in sources])
+        batch = RecordBatch(rows, None, times, type_info=self._type, private=True)
+        return Decoded(batch, sources), unreadable
 
-    def _row(self, message: Message, unreadable: list[DeserializationFailure]) -> Any:
+    def _row(self, record: KafkaRecord, unreadable: list[DeserializationFailure]) -> Any:
         """Return the record for a message, or None if it is skipped or cannot be deserialized."""
-        record = self._record_of(message)
         try:
             return self._schema.deserialize(record)
         except _NON_DATA_ERRORS:
@@ -297,18 +369,18 @@ class Decoder:
             unreadable.append(DeserializationFailure(record, reason))
             return None
 
-    def _rows(self, messages: list[Message]) -> list[Any]:
+    def _rows(self, runs: Sequence[Run]) -> list[Any]:
         if self._values is not None:
-            values = [message.value() for message in messages]
-            if None not in values:
+            # The schema may keep or modify its argument.
+            values = concatenated([run.values for run in runs])[:]
+            if not has_none(values):
                 return self._values.deserialize_all(values)
-        deserialize, to_record = self._schema.deserialize, self._record_of
-        return [deserialize(to_record(message)) for message in messages]
+        deserialize = self._schema.deserialize
+        return [deserialize(record) for record in _records_of(runs)]
 
-    def _explain(self, messages: list[Message], error: Exception) -> None:
+    def _explain(self, records: list[KafkaRecord], error: Exception) -> None:
         """Raise the first failing message's error with its position, or else annotate `error`."""
-        for message in messages:
-            record = self._record_of(message)
+        for record in records:
             try:
                 self._schema.deserialize(record)
             except FlowyarnError as cause:
@@ -321,37 +393,54 @@ class Decoder:
                 # Re-raise errors from user code with a note that identifies the message.
                 cause.add_note(f"Kafka: {place(record)}")
                 raise
-        first = place(record_of(messages[0]))
-        error.add_note(f"Kafka: {first} or one of the next {len(messages) - 1} messages")
+        error.add_note(f"Kafka: {place(records[0])} or one of the next {len(records) - 1} messages")
 
 
-def _timestamps(messages: list[Message]) -> array[int] | None:
-    """Return the message timestamps, or None if the first has none (formats before 2016)."""
-    # `timestamp()` returns `(timestamp_type, timestamp)`.
-    timestamps = array("q", [message.timestamp()[1] for message in messages])
-    return None if timestamps[0] < 0 else timestamps
+def _joined(segments: list[Segment]) -> Segment:
+    """Join consecutive segments, of which either all or none have columns."""
+    if len(segments) == 1:
+        return segments[0]
+    size = 0
+    batches = []
+    sources: list[int] = []
+    for length, columns in segments:
+        if columns is not None and len(columns.batch):
+            batches.append(columns.batch)
+            indices = range(length) if columns.sources is None else columns.sources.tolist()
+            sources += [size + index for index in indices]
+        size += length
+    return Segment(size, Decoded(join(batches), sources) if batches else None)
 
 
-def record_of(message: Message) -> KafkaRecord:
-    """Convert a confluent-kafka message to a `KafkaRecord`."""
-    time_type, timestamp = message.timestamp()
-    return KafkaRecord(
-        message.key(),
-        message.value(),
-        message.topic(),
-        message.partition(),
-        message.offset(),
-        timestamp if time_type else None,
-        message.headers() or (),
-    )
+def _timestamps(runs: Sequence[Run]) -> array[int] | None:
+    """Return the timestamps of the messages, or None if no message has one."""
+    timestamps = concatenated_numbers([run.timestamps for run in runs])
+    return None if timestamps[0] < 0 and max(timestamps) < 0 else timestamps
 
 
-def detailed_record_of(message: Message) -> KafkaRecord:
-    """Convert a confluent-kafka message to a `DetailedRecord`."""
-    record = DetailedRecord(*record_of(message))
-    record.leader_epoch = message.leader_epoch()
-    record.timestamp_type = _TIMESTAMP_TYPES[message.timestamp()[0]]
-    return record
+def _records_of(runs: Sequence[Run]) -> list[KafkaRecord]:
+    """Return a record for each message, which is a `DetailedRecord` if its run has the details."""
+    records: list[KafkaRecord] = []
+    for run in runs:
+        fields = zip(
+            run.keys or repeat(None),
+            run.values,
+            repeat(run.topic),
+            repeat(run.partition),
+            run.offsets,
+            [None if time_ms == NO_TIMESTAMP else time_ms for time_ms in run.timestamps],
+            run.headers or repeat(()),
+            strict=False,
+        )
+        if not run.leader_epochs:
+            records += map(KafkaRecord._make, fields)
+            continue
+        details = zip(fields, run.leader_epochs, run.timestamp_types, strict=True)
+        for message_fields, leader_epoch, time_type in details:
+            record = DetailedRecord(*message_fields)
+            record.leader_epoch, record.timestamp_type = leader_epoch, TIMESTAMP_TYPES[time_type]
+            records.append(record)
+    return records
 
 
 def batch_of(unreadable: list[DeserializationFailure]) -> RecordBatch:

@@ -8,9 +8,17 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
 from flowyarn.common.types import Row, RowKind, row_maker
 from flowyarn.common.watermark_strategy import WatermarkStrategy
+from flowyarn.connectors.kafka.fetched import (
+    Parts,
+    Run,
+    concatenated,
+    concatenated_numbers,
+    has_none,
+)
 from flowyarn.connectors.kafka.offsets import (
     KafkaOffsetResetStrategy,
     KafkaOffsetsInitializer,
@@ -51,11 +59,10 @@ from flowyarn.connectors.kafka.record_serialization import (
     Messages,
 )
 from flowyarn.connectors.kafka.records import (
+    TIMESTAMP_TYPES,
     KafkaRecord,
     KafkaRecordDeserializationSchema,
     ValueOnly,
-    detailed_record_of,
-    record_of,
 )
 from flowyarn.connectors.kafka.reducing_upsert_sink import ReducingUpsertSink
 from flowyarn.connectors.kafka.sink import KafkaSink
@@ -74,7 +81,8 @@ from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor
 
 if TYPE_CHECKING:
     import pyarrow as pa
-    from confluent_kafka import Message
+
+    from flowyarn.connectors.kafka.columns import Columns
 
 
 class _Metadata(NamedTuple):
@@ -82,7 +90,6 @@ class _Metadata(NamedTuple):
 
     data_type: DataType
     read: Callable[[Any], Any]
-    needs_details: bool = False
 
 
 _METADATA: Final = {
@@ -91,19 +98,19 @@ _METADATA: Final = {
     "headers": _Metadata(
         DataTypes.MAP(DataTypes.STRING(), DataTypes.BYTES()), lambda record: dict(record.headers)
     ),
-    "leader-epoch": _Metadata(DataTypes.INT(), lambda record: record.leader_epoch, True),
+    "leader-epoch": _Metadata(DataTypes.INT(), lambda record: record.leader_epoch),
     "offset": _Metadata(DataTypes.BIGINT(), lambda record: record.offset),
     "timestamp": _Metadata(
         DataTypes.TIMESTAMP_LTZ(3),
         lambda record: None if record.timestamp is None else utc_time_of_millis(record.timestamp),
     ),
-    "timestamp-type": _Metadata(DataTypes.STRING(), lambda record: record.timestamp_type, True),
+    "timestamp-type": _Metadata(DataTypes.STRING(), lambda record: record.timestamp_type),
 }
 _PARTITION_OFFSET: Final = re.compile(r"partition:(\d+),offset:(\d+)")
 #: Prefix of the metadata keys that the value format provides.
 _VALUE_PREFIX: Final = "value."
-#: The default of `max.poll.records`. Vectorized operators have a fixed cost per batch.
-_POLLED_MESSAGES: Final = 10_000
+#: The first time after the year 9999, in milliseconds since the epoch.
+_TIMESTAMP_END_MS: Final = 253_402_300_800_000
 _GUARANTEES: Final = {
     "none": DeliveryGuarantee.NONE,
     "at-least-once": DeliveryGuarantee.AT_LEAST_ONCE,
@@ -251,7 +258,6 @@ class KafkaTable(Connector):
                 else None,
             )
         builder = KafkaSource.builder().set_starting_offsets(start)
-        builder.set_property("max.poll.records", str(_POLLED_MESSAGES))
         for key, value in table.options.items():
             if key.startswith("properties."):
                 builder.set_property(key.removeprefix("properties."), value)
@@ -549,6 +555,9 @@ class _NullableValue(ValueOnly):
     def deserialize(self, record: KafkaRecord) -> Any:
         return self.schema.deserialize(record.value)
 
+    def _columns(self, runs: Sequence[Run]) -> Columns | None:
+        return None if any(has_none(run.values) for run in runs) else super()._columns(runs)
+
 
 class _Part(NamedTuple):
     """The deserialization of message keys or message values.
@@ -571,17 +580,28 @@ class _Part(NamedTuple):
             return ()
         return result if self.schema.returns_lists else (result,)
 
-    def key_columns(self, keys: list[Any]) -> pa.RecordBatch | None:
-        """Return one row per key, or None if a key is invalid or does not have exactly one row."""
+    def columns_of(self, data: list[Any]) -> Columns | None:
+        """Return the rows in keys or values, or None if the format declines."""
+        from flowyarn.connectors.kafka.columns import read_columns
+
+        return None if self.reads_null and has_none(data) else read_columns(self.schema, data)
+
+    def key_columns(self, keys: list[Any]) -> Columns | None:
+        """Return the rows in keys, or None if a key is invalid."""
+        import numpy as np
+
+        from flowyarn.connectors.kafka.columns import Columns
         from flowyarn.records.arrow import columns_from_rows
 
-        if None not in keys and (columns := self.schema.deserialize_columns(keys)) is not None:
+        if (columns := self.columns_of(keys)) is not None:
             return columns
         try:
-            rows = [row for key in keys for (row,) in [self.rows(key)]]
-            return columns_from_rows(rows, self.schema.get_produced_type())
+            key_rows = list(map(self.rows, keys))
+            rows = [row for rows in key_rows for row in rows]
+            fields = columns_from_rows(rows, self.schema.get_produced_type())
         except Exception:  # the caller repeats this message by message, and reports the offset
             return None
+        return Columns(fields, None, np.repeat(np.arange(len(keys)), list(map(len, key_rows))))
 
 
 class _RecordDeserializer(KafkaRecordDeserializationSchema):
@@ -598,7 +618,12 @@ class _RecordDeserializer(KafkaRecordDeserializationSchema):
             for column in table.schema.metadata
             if column.metadata in _METADATA
         }
-        self._reads_details = any(_METADATA[key].needs_details for key in self._metadata.values())
+        metadata_keys = self._metadata.values()
+        self._parts = Parts(
+            keys=key is not None,
+            headers="headers" in metadata_keys,
+            details="leader-epoch" in metadata_keys or "timestamp-type" in metadata_keys,
+        )
         self._latest = table.connector == "upsert-kafka"
         self._primary_key = key.columns if key is not None and self._latest else ()
 
@@ -653,47 +678,107 @@ class _RecordDeserializer(KafkaRecordDeserializationSchema):
     def _columnar_value_schema(self) -> DeserializationSchema:
         return self._value.schema
 
-    def _columns(self, messages: list[Message]) -> RecordBatch | None:
-        """Do the same as `deserialize`, for messages that result in one row each."""
+    def _columns(self, runs: Sequence[Run]) -> Columns | None:
+        """Do the same as `deserialize`, unless a key has several rows."""
         import numpy as np
         import pyarrow as pa
         import pyarrow.compute as pc
 
-        from flowyarn.records.arrow import arrow_schema, column_encoder, with_row_kinds
+        from flowyarn.connectors.kafka.columns import Columns, not_null
+        from flowyarn.records.arrow import arrow_schema
 
-        values = [message.value() for message in messages]
-        present = [value for value in values if value is not None]
-        has_tombstones = len(present) < len(values)
-        if not present or (has_tombstones and not self._latest):
+        values = concatenated([run.values for run in runs])
+        if (value_columns := self._value_columns(values)) is None:
             return None
-        if (value_columns := self._value.schema.deserialize_columns(present)) is None:
-            return None
-        is_deleted = np.zeros(len(values), bool)
-        if has_tombstones:
-            is_deleted = np.array([value is None for value in values])
-            value_columns = value_columns.take(
-                pa.array((~is_deleted).cumsum() - 1, mask=is_deleted)
-            )
-        columns = dict(zip(self._value.columns, value_columns.columns, strict=True))
+        fields, kinds, sources = value_columns
+        columns = dict(zip(self._value.columns, fields.columns, strict=True))
+        is_emitted = None
         if self._key is not None:
-            key_columns = self._key.key_columns([message.key() for message in messages])
-            if key_columns is None:
+            keys = concatenated([run.keys for run in runs])
+            if (key_columns := self._key.key_columns(keys)) is None:
                 return None
-            for name, column in zip(self._key.columns, key_columns.columns, strict=True):
+            key_fields, _, key_sources = key_columns
+            if key_sources is not None:
+                if not np.diff(key_sources).all():
+                    return None
+                key_rows = np.full(len(keys), -1)
+                key_rows[key_sources] = np.arange(len(key_sources))
+                key_fields = key_fields.take(pa.array(key_rows, mask=key_rows < 0))
+                is_emitted = key_rows >= 0 if self._latest else (key_rows >= 0) | ~not_null(keys)
+            if sources is not None:
+                key_fields = key_fields.take(sources)
+            for name, column in zip(self._key.columns, key_fields.columns, strict=True):
                 value_column = columns.setdefault(name, column)
                 if name in self._primary_key and value_column.null_count:
                     columns[name] = pc.coalesce(value_column, column)
-        if self._metadata:
-            records = list(map(detailed_record_of if self._reads_details else record_of, messages))
-            types = dict(zip(self._names, self._type.get_field_types(), strict=True))
-            for name, key in self._metadata.items():
-                columns[name] = column_encoder(types[name])(list(map(_METADATA[key].read, records)))
-        arrays = [columns[name] for name in self._names]
-        batch = pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(self._type))
+        schema = arrow_schema(self._type)
+        for name, key in self._metadata.items():
+            if (column := _metadata_column(key, runs, schema.field(name).type)) is None:
+                return None
+            columns[name] = column if sources is None else column.take(sources)
+        fields = pa.RecordBatch.from_arrays([columns[name] for name in self._names], schema=schema)
+        if is_emitted is None or is_emitted.all():
+            return Columns(fields, kinds, sources)
+        sources = np.arange(len(values)) if sources is None else sources
+        rows = np.flatnonzero(is_emitted[sources])
+        return Columns(fields.take(rows), None if kinds is None else kinds[rows], sources[rows])
+
+    def _value_columns(self, values: list[Any]) -> Columns | None:
+        """Return the rows in values. In an upsert table, a tombstone deletes a row of NULLs."""
+        import numpy as np
+        import pyarrow as pa
+
+        from flowyarn.connectors.kafka.columns import Columns, not_null, read_columns
+
         if not self._latest:
-            return RecordBatch.from_columns(batch, self._type)
-        kinds = np.where(is_deleted, RowKind.DELETE.value, RowKind.UPDATE_AFTER.value)
-        return RecordBatch.from_changelog(with_row_kinds(batch, kinds.astype(np.int8)), self._type)
+            return self._value.columns_of(values)
+        if (columns := read_columns(self._value.schema, values)) is None:
+            return None
+        fields, _, sources = columns
+        kinds = np.full(len(fields), RowKind.UPDATE_AFTER.value, np.int8)
+        if sources is None:
+            return Columns(fields, kinds, None)
+        tombstones = np.flatnonzero(~not_null(values))
+        sources = np.concatenate([sources, tombstones])
+        order = np.argsort(sources, kind="stable")
+        kinds = np.concatenate([kinds, np.full(len(tombstones), RowKind.DELETE.value, np.int8)])
+        fields = fields.take(pa.array(order, mask=order >= len(fields)))
+        return Columns(fields, kinds[order], sources[order])
+
+
+def _metadata_column(key: str, runs: Sequence[Run], column_type: pa.DataType) -> pa.Array | None:
+    """Return a metadata value per message, or None if only the row path converts it to the type."""
+    import numpy as np
+    import pyarrow as pa
+
+    run_indices = np.repeat(np.arange(len(runs)), list(map(len, runs)))
+    if key == "topic":
+        column = pa.array([run.topic for run in runs]).take(run_indices)
+    elif key == "partition":
+        column = pa.array([run.partition for run in runs]).take(run_indices)
+    elif key == "offset":
+        column = pa.array(np.array(concatenated_numbers([run.offsets for run in runs])))
+    elif key == "timestamp":
+        times = np.array(concatenated_numbers([run.timestamps for run in runs]))
+        is_missing = times == NO_TIMESTAMP
+        times[is_missing] = 0
+        if times.min() < -1 or times.max() >= _TIMESTAMP_END_MS:
+            return None
+        column = pa.array(times, pa.timestamp("ms"), mask=is_missing)
+    elif key == "leader-epoch":
+        column = pa.array(concatenated([run.leader_epochs for run in runs]), pa.int32())
+    elif key == "timestamp-type":
+        column = pa.array(TIMESTAMP_TYPES).take(concatenated([run.timestamp_types for run in runs]))
+    else:
+        headers = list(map(dict, concatenated([run.headers for run in runs])))
+        column = pa.array(headers, pa.map_(pa.string(), pa.binary()))
+    families = (pa.types.is_integer, pa.types.is_timestamp)
+    if not any(is_member(column.type) and is_member(column_type) for is_member in families):
+        return column if column.type == column_type else None
+    try:
+        return column.cast(column_type)
+    except pa.ArrowInvalid:
+        return None
 
 
 class _ProjectingSerializer(SerializationSchema):

@@ -7,6 +7,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable
+from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -407,7 +408,9 @@ def test_pausing_partitions_loses_no_records(kafka: KafkaServer) -> None:
     while sum(map(len, by_partition.values())) < 2 * count:
         polled = reader.poll_next(300)
         if isinstance(polled, SplitBatch) and polled.batch is not None:
-            by_partition[polled.split_id] += polled.batch.rows()
+            rows = iter(polled.batch.rows())
+            for split_id, length in polled.splits or [(polled.split_id, len(polled.batch))]:
+                by_partition[split_id] += islice(rows, length)
             should_pause = len(by_partition[first]) > len(by_partition[second]) + 500
             if should_pause != paused:
                 paused, pauses = should_pause, pauses + should_pause

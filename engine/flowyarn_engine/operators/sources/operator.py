@@ -226,7 +226,10 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
                 return _STATUS[polled]
             batch = polled.batch
             if self._watermarks is not None and batch is not None:
-                batch = self._watermarks.stamp(polled.split_id, batch)
+                if polled.splits:
+                    batch = self._watermarks.stamp_all(polled.splits, batch)
+                else:
+                    batch = self._watermarks.stamp(polled.split_id, batch)
         if batch is not None:
             # A user-defined reader may reuse its record objects, so copy them unless object reuse
             # is enabled.

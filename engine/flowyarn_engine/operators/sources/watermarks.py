@@ -13,11 +13,11 @@ finishes, the watermark generated from its records is reported to the enumerator
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch, join, joined_timestamps
 from flowyarn.system.clock import Clock
 from flowyarn_engine.operators.event_time import EventTime
 from flowyarn_engine.operators.operator import Output
@@ -97,6 +97,19 @@ class SplitWatermarks:
         elif batch.watermarks:
             self._emitted = max(self._emitted, batch.watermarks[-1][1])
         return batch
+
+    def stamp_all(self, splits: Sequence[tuple[str, int]], batch: RecordBatch) -> RecordBatch:
+        """Do the same as `stamp` for the splits of a batch (`SplitBatch.splits`)."""
+        for split_id, _ in splits:
+            self.added(split_id)
+        parts, start = [], 0
+        for split_id, length in splits:
+            parts.append(self.stamp(split_id, batch.slice(start, length)))
+            start += length
+        # Keep the rows that a timestamp assigner or a watermark generator has created from columns.
+        if len(parts) == 1 or (parts[0].has_rows and not batch.has_rows):
+            return join(parts)
+        return batch.with_timestamps(joined_timestamps(parts))
 
     def finished(self, split_id: str) -> int:
         """Remove a finished split, so that it no longer holds back the watermark.

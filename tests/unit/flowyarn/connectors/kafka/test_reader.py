@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
+import pyarrow as pa
 import pytest
 
-from flowyarn.common import SimpleStringSchema, Types
+from flowyarn.common import Row, RowKind, SimpleStringSchema, Types
 from flowyarn.common.serialization import DeserializationSchema
+from flowyarn.connectors.kafka.fetched import Fetch, Parts, fetch_of
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
 from flowyarn.connectors.kafka.reader import KafkaReader, ReaderSettings
 from flowyarn.connectors.kafka.records import (
@@ -18,6 +21,7 @@ from flowyarn.connectors.kafka.records import (
 from flowyarn.errors import InputError, ServiceError
 from flowyarn.formats.json.format import JsonRowDeserializationSchema
 from flowyarn.io.base import InputStatus, SplitBatch
+from flowyarn.records.arrow import MESSAGE_INDEX, changelog_from_rows
 from flowyarn_engine.metrics.registry import OperatorMetricGroup
 
 
@@ -69,17 +73,18 @@ class Fetcher:
 
     commits_succeeded, commits_failed = 3, 1
 
-    def __init__(self, settings: ReaderSettings, wake: Any) -> None:
+    def __init__(self, settings: ReaderSettings, parts: Parts, wake: Any) -> None:
+        self._parts = parts
         self.committed = {("t", 0): 2}
         self.ends = {("t", 0): 100}
-        self.fetched: list[list[Message]] = []
+        self.fetched: list[list[Any]] = []
         self.calls: list[Any] = []
 
     def start(self) -> None:
         pass
 
-    def poll(self, most: int) -> list[Message] | None:
-        return self.fetched.pop(0) if self.fetched else None
+    def poll(self, most: int) -> Fetch | None:
+        return fetch_of(self.fetched.pop(0), self._parts) if self.fetched else None
 
     def bounds(self, topic: str, partition: int) -> tuple[int, int]:
         return 12, 20
@@ -160,9 +165,10 @@ def test_reader_emits_records_of_each_partition_up_to_its_stopping_offset() -> N
     reader.notify_no_more_splits()
     mixed = [*messages(1, 0), *messages(0, 0, 1, 2), *messages(1, 1)]
     fetcher.fetched = [mixed, [Message(1, 3, error="_PARTITION_EOF")], messages(0, 3)]
-    assert [taken(reader.poll_next(100)) for _ in range(4)] == [
-        ("1", "0", "1"),
-        ("0", "0", "1", "end"),
+    polled = reader.poll_next(100)
+    assert isinstance(polled, SplitBatch) and polled.splits == (("t-1", 2), ("t-0", 2))
+    assert taken(polled) == ("0", "0", "1", "0", "1", "end")
+    assert [taken(reader.poll_next(100)) for _ in range(2)] == [
         ("1", "end"),
         InputStatus.END_OF_INPUT,
     ]
@@ -299,7 +305,7 @@ def test_unreadable_records_are_skipped_and_counted(schema: Any, tag: str | None
     assert isinstance(polled, SplitBatch) and polled.batch is not None and polled.side is None
     second = reader.poll_next(1)
     if tag is None:
-        assert second == SplitBatch("t-0", None)
+        assert second is InputStatus.MORE_AVAILABLE
     else:
         assert isinstance(second, SplitBatch) and second.batch is None and second.side is not None
         assert second.side[0] == tag
@@ -379,3 +385,93 @@ def test_tombstones_are_skipped() -> None:
     assert reader.snapshot_state(1)[0].offset == 3
     assert reader.poll_next(9) is InputStatus.MORE_AVAILABLE
     assert reader.snapshot_state(1)[0].offset == 4
+
+
+class Changes(DeserializationSchema):
+    """A changelog format with one row per digit of a message. Odd digits are deletions."""
+
+    returns_lists = True
+
+    def __init__(self) -> None:
+        self.columnar_calls = 0
+        self.as_rows: set[bytes] = set()
+
+    def _rows(self, message: bytes) -> list[Row]:
+        digits = map(int, message.decode())
+        return [Row.of_kind(RowKind.DELETE if a % 2 else RowKind.INSERT, a=a) for a in digits]
+
+    def deserialize(self, message: bytes) -> list[Row]:
+        self.as_rows.add(message)
+        return self._rows(message)
+
+    def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
+        self.columnar_calls += 1
+        if b"corrupt" in messages:
+            return None
+        rows = [row for message in messages for row in self._rows(message)]
+        sources = [index for index, message in enumerate(messages) for _ in message]
+        return changelog_from_rows(rows, ROW).append_column(
+            MESSAGE_INDEX, pa.array(sources, pa.int32())
+        )
+
+    def get_produced_type(self) -> Any:
+        return ROW
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_snapshot_matches_the_emitted_rows_of_messages_with_any_number_of_rows(seed: int) -> None:
+    random = Random(seed)
+    values = [None, b"", b"1", b"2", b"345", *[b"corrupt"] * (seed % 2)]
+    logs = [[Message(p, 2 * i, random.choice(values)) for i in range(40)] for p in range(3)]
+    splits = [KafkaPartitionSplit("t", number, 0, 70) for number in range(3)]
+    reader, fetcher = reader_of(*splits, schema=Changes(), skips_unreadable=True)
+    reader.notify_no_more_splits()
+    interleaved = [message for group in zip(*logs, strict=True) for message in group]
+    fetcher.fetched = [interleaved[:50], interleaved[50:51], interleaved[51:]]
+    emitted: dict[str, list[Any]] = {split.split_id: [] for split in splits}
+    paused: list[str] = []
+    while (polled := reader.poll_next(random.randint(1, 30))) is not InputStatus.END_OF_INPUT:
+        if isinstance(polled, SplitBatch) and (batch := polled.batch) is not None:
+            records = list(zip(batch.rows(), batch.timestamps or (), strict=True))
+            for split_id, length in polled.splits or [(polled.split_id, len(batch))]:
+                assert split_id not in paused
+                emitted[split_id] += records[:length]
+                del records[:length]
+            assert not records
+        offsets = {split.partition: split.offset for split in reader.snapshot_state(1)}
+        for number, log in enumerate(logs):
+            assert emitted[f"t-{number}"] == [
+                (row, 1000 + message.offset())
+                for message in log
+                if message.offset() < offsets.get(number, 70) and message.value() != b"corrupt"
+                for row in Changes().deserialize(message.value() or b"")
+            ]
+        resumed, paused = paused, random.sample(sorted(emitted), random.randint(0, 1))
+        reader.pause_or_resume_splits([], resumed)
+        reader.pause_or_resume_splits(paused, [])
+
+
+def test_poll_of_many_partitions_is_decoded_in_one_call_and_emitted_as_one_batch() -> None:
+    schema = Changes()
+    reader, fetcher = reader_of(*[KafkaPartitionSplit("t", p, 0) for p in range(50)], schema=schema)
+    fetcher.fetched = [[Message(p, i, b"12" if i else None) for i in range(2) for p in range(50)]]
+    polled = reader.poll_next(100)
+    assert isinstance(polled, SplitBatch) and polled.batch is not None
+    assert polled.batch.has_changelog
+    assert polled.splits == tuple((f"t-{number}", 2) for number in range(50))
+    assert (schema.columnar_calls, schema.as_rows) == (1, set())
+
+
+def test_tolerant_reader_reads_only_the_corrupt_messages_as_rows() -> None:
+    schema = Changes()
+    reader, fetcher = reader_of(
+        KafkaPartitionSplit("t", 0, 0), schema=schema, skips_unreadable=True
+    )
+    fetcher.fetched = [[Message(0, i, b"corrupt" if i in (7, 700) else b"2") for i in range(999)]]
+    sizes = []
+    while (polled := reader.poll_next(1000)) is not InputStatus.NOTHING_AVAILABLE:
+        if isinstance(polled, SplitBatch) and polled.batch is not None:
+            sizes.append(len(polled.batch))
+    assert sizes == [7, 692, 298]
+    assert schema.as_rows == {b"corrupt"}
+    assert metrics_of(reader)["numRecordsInErrors"] == 2

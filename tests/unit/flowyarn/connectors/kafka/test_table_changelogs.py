@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from kafka_messages import run_of
 
 from flowyarn.common.types import Row, RowKind
 from flowyarn.connectors.kafka.records import Decoder
@@ -38,18 +39,12 @@ def descriptor(columns: str, form: str, options: str = "") -> TableDescriptor:
 
 def decode(table: TableDescriptor, *values: Any, key: bytes | None = None) -> list[Any]:
     """Deserialize messages into tuples of the short row kind and the field values."""
-    messages: list[Any] = []
-    for offset, value in enumerate(values):
-        message = Mock()
-        message.value.return_value = json.dumps(value).encode() if value else value
-        message.key.return_value = key
-        message.offset.return_value = offset
-        message.timestamp.return_value = (1, 0)
-        messages.append(message)
+    run = run_of(
+        [json.dumps(value).encode() if value else value for value in values], [key] * len(values)
+    )
     connector = UpsertKafkaTable() if table.connector == "upsert-kafka" else KafkaTable()
     schema = pickle.loads(pickle.dumps(connector._deserializer(table)))
-    batch, _ = Decoder(schema).batch(messages)
-    assert batch is not None
+    (batch, _), _ = Decoder(schema).rows([run])
     return [(row.get_row_kind().short_string, *row) for row in batch.rows()]
 
 

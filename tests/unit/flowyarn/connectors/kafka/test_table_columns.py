@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from array import array
 from random import Random
-from typing import Any
 
 import pytest
+from kafka_messages import run_of
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.types import Row, RowKind
+from flowyarn.connectors.kafka.fetched import Run
 from flowyarn.connectors.kafka.records import Decoder
 from flowyarn.connectors.kafka.table import KafkaTable, UpsertKafkaTable
 from flowyarn.records.batch import RecordBatch
@@ -17,17 +19,9 @@ from flowyarn.table import EnvironmentSettings, TableDescriptor, TableEnvironmen
 from flowyarn.table.formats.base import row_type
 
 METADATA = """, ts TIMESTAMP_LTZ(3) METADATA FROM 'timestamp', `offset` BIGINT METADATA VIRTUAL,
-    headers MAP<STRING, BYTES> METADATA, `timestamp-type` STRING METADATA VIRTUAL"""
-
-
-@dataclass
-class Message:
-    """A message with the accessors of confluent-kafka, whose class has no public constructor."""
-
-    fields: dict[str, Any]
-
-    def __getattr__(self, name: str) -> Any:
-        return lambda: self.fields.get(name)
+    headers MAP<STRING, BYTES> METADATA, `timestamp-type` STRING METADATA VIRTUAL,
+    topic STRING METADATA VIRTUAL, `partition` BIGINT METADATA VIRTUAL,
+    `leader-epoch` INT METADATA VIRTUAL"""
 
 
 def table_of(
@@ -46,35 +40,40 @@ def table_of(
     return table
 
 
-def random_messages(random: Random, key_format: str, has_tombstones: bool) -> list[Any]:
-    messages = []
+def random_messages(random: Random, key_format: str, nulls: float, partition: int = 0) -> Run:
+    """Return 100 messages. `nulls` is the share of missing keys and of missing values."""
+    keys, values = [], []
     for offset in range(100):
         key = random.choice("abc")
         value = {"n": offset, "id": random.choice([key, "other"]), "part": {"x": random.random()}}
         value = {name: field for name, field in value.items() if random.random() < 0.8}
-        is_tombstone = has_tombstones and random.random() < 0.3
-        fields = {
-            "key": (key if key_format == "raw" else json.dumps({"id": key})).encode(),
-            "value": None if is_tombstone else json.dumps(value).encode(),
-            "offset": offset,
-            "timestamp": (1, random.randrange(10**12)),
-            "headers": random.choice([None, [("h", b"1"), ("h", b"2"), ("empty", None)]]),
-        }
-        messages.append(Message(fields))
-    return messages
+        key_text = key if key_format == "raw" else json.dumps({"id": key})
+        keys.append(None if random.random() < nulls else key_text.encode())
+        values.append(None if random.random() < nulls else json.dumps(value).encode())
+    run = run_of(values, keys, partition)
+    times = [random.choice([NO_TIMESTAMP, random.randrange(10**12)]) for _ in values]
+    run.timestamps = array("q", times)
+    run.headers = random.choices([(), [("h", b"1"), ("h", b"2"), ("empty", None)]], k=100)
+    run.leader_epochs = random.choices([None, 3], k=100)
+    run.timestamp_types = random.choices(range(3), k=100)
+    return run
 
 
+@pytest.mark.parametrize("nulls", [0, 0.2])
 @pytest.mark.parametrize("connector", [KafkaTable(), UpsertKafkaTable()], ids=["kafka", "upsert"])
 @pytest.mark.parametrize("key_format", ["json", "raw"])
 @pytest.mark.parametrize("include", ["ALL", "EXCEPT_KEY"])
 def test_keys_and_metadata_are_read_as_columns(
-    connector: KafkaTable, key_format: str, include: str
+    connector: KafkaTable, key_format: str, include: str, nulls: float
 ) -> None:
     decoder = Decoder(connector._deserializer(table_of(connector, key_format, include, METADATA)))
-    messages = random_messages(Random(include), key_format, connector.emits_upserts)
-    columns, (rows, _) = decoder.columns(messages), decoder.batch(messages)
-    assert columns is not None
-    assert rows is not None
+    random = Random(include)
+    runs = [random_messages(random, key_format, nulls, partition) for partition in (4, 2)]
+    runs[0].keys[9] = b""  # the JSON format skips this key, and the message with it
+    decoded, (expected, _) = decoder.columns(runs), decoder.rows(runs)
+    assert decoded is not None
+    assert [*map(decoded.records_before, range(201))] == [*map(expected.records_before, range(201))]
+    columns, rows = decoded.batch, expected.batch
     assert not columns.has_rows
     assert columns.timestamps == rows.timestamps
     assert [(row.get_row_kind(), *row) for row in columns.rows()] == [
@@ -82,13 +81,12 @@ def test_keys_and_metadata_are_read_as_columns(
     ]
 
 
-@pytest.mark.parametrize("field", ["key", "value"])
-@pytest.mark.parametrize("data", [None, b"", b"{"])
-def test_skipped_or_invalid_message_is_read_as_a_row(field: str, data: bytes | None) -> None:
+@pytest.mark.parametrize("field", ["keys", "values"])
+def test_invalid_message_is_read_as_a_row(field: str) -> None:
     decoder = Decoder(KafkaTable()._deserializer(table_of(KafkaTable(), "json", "ALL")))
-    messages = random_messages(Random(1), "json", has_tombstones=False)
-    messages[70].fields[field] = data
-    assert decoder.columns(messages) is None
+    run = random_messages(Random(1), "json", nulls=0)
+    getattr(run, field)[70] = b"{"
+    assert decoder.columns([run]) is None
 
 
 @pytest.mark.parametrize("include", ["ALL", "EXCEPT_KEY"])

@@ -225,13 +225,12 @@ def test_job_exceeding_yarn_queue_capacity_fails_after_slot_request_timeout(user
 
 @pytest.mark.extended
 def test_job_that_can_never_fit_its_yarn_queue_fails_before_the_timeout(user: User) -> None:
-    command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 512, "-ytm", 512)
+    command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 768, "-ytm", 512)
     stderr = refused(
         user, (*command, "-p", 2, "-Dslot.request.timeout=1h", "count.py"), timeout=200
     )
-    assert re.search(r"can never fit its queue: .* and 1 TaskManager \(512 MiB each\)", stderr), (
-        stderr
-    )
+    sizes = "the JobManager (768 MiB) and 0 TaskManagers (512 MiB each)"
+    assert re.search(f"can never fit its queue: .* {re.escape(sizes)}", stderr), stderr
 
 
 def session_of(user: User, name: str) -> str:

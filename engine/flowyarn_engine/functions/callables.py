@@ -8,6 +8,7 @@ process. Lambdas with the same name are distinguished by traversal order.
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -56,6 +57,14 @@ def _named(roots: Iterable[Any]) -> Iterator[tuple[str, Callable[..., Any]]]:
 def is_ours(value: Any) -> bool:
     """Return whether a function, a class or an instance's class is defined by flowyarn."""
     return str(getattr(value, "__module__", "")).partition(".")[0] in _OWN_PACKAGES
+
+
+def is_traced() -> bool:
+    """Return whether a debugger or coverage tool is tracing the program."""
+    monitoring = getattr(sys, "monitoring", None)
+    return sys.gettrace() is not None or (
+        monitoring is not None and any(map(monitoring.get_tool, range(6)))
+    )
 
 
 def _methods(owner: Any) -> Iterator[tuple[str, Callable[..., Any]]]:

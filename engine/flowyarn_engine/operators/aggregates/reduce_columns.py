@@ -30,9 +30,10 @@ from flowyarn.expressions.values import (
     kind_of,
 )
 from flowyarn.records.batch import RecordBatch
+from flowyarn_engine.functions.callables import is_traced
 from flowyarn_engine.operators.aggregates import arrays
 from flowyarn_engine.operators.aggregates.arrays import Array
-from flowyarn_engine.operators.functions.column_functions import FAILURES_MAX, ROWS_MIN, is_traced
+from flowyarn_engine.operators.functions.column_functions import FAILURES_MAX, ROWS_MIN
 from flowyarn_engine.state.table import StateTable
 
 #: With fewer keys than this, calling the function is cheaper than vectorizing across keys.

@@ -6,7 +6,6 @@ cannot be guaranteed, the methods return None and the operator calls the functio
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Sequence
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
@@ -15,6 +14,7 @@ from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation
 from flowyarn.datastream.operator_specs import Conversion, OperatorBlob
 from flowyarn.expressions.tree import Argument, Expression, Field, Items, NewRow, Node
 from flowyarn.records.batch import RecordBatch
+from flowyarn_engine.functions.callables import is_traced
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -230,14 +230,6 @@ def _cast(cast: Callable[..., Any], column: pa.Array, target_type: pa.DataType) 
         return cast(column, target_type)
     except pa.ArrowInvalid:
         return None
-
-
-def is_traced() -> bool:
-    """Return whether a debugger or coverage tool is tracing the program."""
-    monitoring = getattr(sys, "monitoring", None)
-    return sys.gettrace() is not None or (
-        monitoring is not None and any(map(monitoring.get_tool, range(6)))
-    )
 
 
 def _has_fields(kind: TypeInformation) -> bool:

@@ -12,9 +12,9 @@ from flowyarn.datastream.operator_specs import SourceSpec
 from flowyarn.io.base import InputStatus, Source, SourceReader
 from flowyarn.io.source_reader import SourceReaderBase
 from flowyarn.system.clock import Clock
+from flowyarn_engine.functions.callables import is_traced
 from flowyarn_engine.operators.chain_node import ChainOutput
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
-from flowyarn_engine.operators.functions.column_functions import is_traced
 from flowyarn_engine.operators.non_retryable import restoring
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,

@@ -20,6 +20,7 @@ from typing import Any, Final
 from flowyarn.records.failed_call import record_of
 from flowyarn.records.literals import has_text, is_text, plain
 from flowyarn_engine.functions.callables import Place, callables_in, place_of_code
+from flowyarn_engine.functions.json_calls import original_code
 from flowyarn_engine.operators.operator import Operator, TaskInfo
 from flowyarn_engine.state.backends import KeyedStateBackend
 from flowyarn_engine.state.key_state import state_of_key
@@ -162,7 +163,7 @@ class _Call:
         changed = _assigned(code) & set(names)
         positional = [values.get(name) for name in names]
         owner = positional[0] if positional else None
-        place = place_of_code(code, owner, *self._roots)
+        place = place_of_code(original_code(code), owner, *self._roots)
         attributes = {}
         if place is not None and self._is_method(place):
             names, positional = names[1:], positional[1:]

@@ -15,9 +15,10 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import enum
+import functools
 import struct
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,6 +27,7 @@ import mmh3
 from flowyarn.common.time import Instant
 from flowyarn.common.types import Row
 from flowyarn.errors import TypeMismatchError
+from flowyarn.native.compiled import extension
 from flowyarn.records.batch import KeyIds
 from flowyarn.records.python_values import dropped_nanoseconds, is_convertible, numpy_ticks
 from flowyarn.system.text import short
@@ -274,6 +276,15 @@ def default_max_parallelism(parallelism: int) -> int:
 # ------------------------------------------------------------------------------------- for batches
 
 
+@functools.cache
+def _column_tags() -> dict[int, bytes]:
+    """Return the first byte of the encoding by type ID, for the types that the kernel encodes."""
+    import pyarrow as pa
+
+    integers = pa.bool_(), pa.int8(), pa.int16(), pa.int32(), pa.int64()
+    return {pa.string().id: b"s", pa.binary().id: b"b"} | {kind.id: b"i" for kind in integers}
+
+
 class KeyGrouper:
     """Maps keys to subtasks in bulk, for a fixed max parallelism and parallelism.
 
@@ -325,6 +336,24 @@ class KeyGrouper:
             cache.clear()
         return subtasks
 
+    def subtasks_of_rows(self, columns: Sequence[pa.Array]) -> np.ndarray[Any, Any] | None:
+        """Hash every row in compiled code. The key is a tuple if there are several columns.
+
+        Returns:
+            The subtask indices, or None if the extension is missing or does not support a type.
+        """
+        import numpy as np
+
+        from flowyarn.records.flat_columns import layouts_of
+
+        types, kernel = [column.type for column in columns], extension("columns")
+        tags = b"".join([_column_tags().get(column_type.id, b"") for column_type in types])
+        if kernel is None or len(tags) < len(types):
+            return None
+        count = self.max_parallelism
+        groups = kernel.key_groups(columns, layouts_of(types), tags, len(columns[0]), count)
+        return np.frombuffer(groups, np.int64) * self.parallelism // count
+
     def subtasks_of_column(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyIds | None]:
         """Compute the subtask of each key in a column, hashing only distinct keys.
 
@@ -342,6 +371,8 @@ class KeyGrouper:
 
         if ColumnIndex.takes(column):
             return self._by_index(column)
+        if (subtasks := self.subtasks_of_rows([column])) is not None:
+            return subtasks, None
         if not isinstance(column, pa.DictionaryArray):
             try:
                 column = column.dictionary_encode()
@@ -372,6 +403,11 @@ class KeyGrouper:
         numbers = index.number(column)
         cached_count = len(self._subtask_of)
         if len(index) > cached_count:
-            new = np.array(self.subtasks(index.values[cached_count:]), np.int64)
+            rows = np.flatnonzero(numbers >= cached_count)
+            new = np.empty(len(index) - cached_count, np.int64)
+            if (subtasks := self.subtasks_of_rows([column.take(rows)])) is not None:
+                new[numbers[rows] - cached_count] = subtasks
+            else:
+                new[:] = self.subtasks(index.values[cached_count:])
             self._subtask_of = np.append(self._subtask_of, new)
         return self._subtask_of.take(numbers), KeyIds(index, numbers)

@@ -383,7 +383,8 @@ class HashPartitioner:
             return None, None
         if len(indices) == 1:
             return self._grouper.subtasks_of_column(columns.column(indices[0]))
-        return self._route_composite_keys(columns, indices), None
+        subtasks = self._grouper.subtasks_of_rows([columns.column(index) for index in indices])
+        return self._route_composite_keys(columns, indices) if subtasks is None else subtasks, None
 
     def _route_composite_keys(self, columns: Any, indices: Sequence[int]) -> np.ndarray:
         """Return each record's subtask for a multi-column key, hashing only distinct tuples."""

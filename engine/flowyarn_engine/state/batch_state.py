@@ -9,8 +9,8 @@ from __future__ import annotations
 import heapq
 import json
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, groupby, repeat
-from operator import itemgetter
+from itertools import chain, compress, groupby, repeat
+from operator import is_, itemgetter
 from typing import Any, Final
 
 from flowyarn.common.time import Time
@@ -34,13 +34,16 @@ class Values:
 
     def get(self, keys: Sequence[Any]) -> list[Any]:
         """Return the values of distinct keys."""
-        values, ttl = self._table.get_all(keys), self._table.ttl
+        table, ttl = self._table, self._table.ttl
+        if ttl is None and (entries := table.whole()) is not None:
+            return list(map(entries.get, keys))
+        values = table.get_all(keys)
         return list((values if ttl is None else ttl.alive(values)).values())
 
     def put(self, keys: Sequence[Any], values: Sequence[Any]) -> None:
         """Store or delete the values of distinct keys."""
         table, entries = self._table, dict(zip(keys, values, strict=True))
-        for key in [key for key, value in entries.items() if value is None]:
+        for key in list(compress(entries, map(is_, entries.values(), repeat(None)))):
             table.delete(key)
             del entries[key]
         table.put_all(entries if table.ttl is None else table.ttl.stamped(entries))

@@ -445,8 +445,7 @@ class Aggregation:
         counts = numbers(states[0])
         columns = [column_of(reduction.sums(counts))]
         if self._keys:
-            firsts = reduction.winners(np.zeros_like(counts), np.ones(len(counts), np.bool_))
-            columns += take(states[1 : 1 + len(self._keys)], firsts)
+            columns += take(states[1 : 1 + len(self._keys)], reduction.firsts())
         for accumulator, _, part in self._accumulators:
             columns += accumulator.reduce(states[part], reduction)
         return columns

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from flowyarn.native.compiled import extension
+from flowyarn.records.flat_columns import layouts_of
 from flowyarn.table.runtime.vectorized.columns import flags_of
 
 Ints = npt.NDArray[np.int64]
 Flags = npt.NDArray[np.bool_]
 
+_BOOLEAN: Final = pa.bool_()
 _INT64: Final = pa.int64()
 
 
 def numbers(column: pa.Array) -> npt.NDArray[Any]:
     """Return the values of a fixed-width column. The values at NULLs are arbitrary."""
-    if column.type == pa.bool_():
+    if column.type == _BOOLEAN:
         return flags_of(column)
     dtype = numpy_type(column.type)
     if not len(column):
@@ -29,8 +33,12 @@ def numbers(column: pa.Array) -> npt.NDArray[Any]:
 
 def numpy_type(column_type: pa.DataType) -> np.dtype[Any]:
     """Return the NumPy type with the memory layout of a fixed-width Arrow type."""
-    width = column_type.bit_width // 8
-    if pa.types.is_floating(column_type):
+    return _numpy_type(column_type.bit_width // 8, pa.types.is_floating(column_type))
+
+
+@cache
+def _numpy_type(width: int, is_float: bool) -> np.dtype[Any]:
+    if is_float:
         return np.dtype(f"<f{width}")
     return np.dtype("?" if not width else f"<i{width}" if width <= 8 else f"V{width}")
 
@@ -39,7 +47,7 @@ def column_of(
     values: npt.NDArray[Any], column_type: pa.DataType = _INT64, valid: Flags | None = None
 ) -> pa.Array:
     """Return the inverse of `numbers`, with NULL wherever `valid` is false."""
-    if column_type == pa.bool_():
+    if column_type == _BOOLEAN:
         data = _bitmap(values)
     else:
         data = pa.py_buffer(np.ascontiguousarray(values, numpy_type(column_type)).view(np.uint8))
@@ -86,6 +94,9 @@ def group_ids(columns: Sequence[pa.Array], length: int) -> tuple[Ints, Ints]:
     Returns:
         The group of each row, and the first row of each group.
     """
+    if (kernel := extension("columns")) and (layouts := layouts_of([c.type for c in columns])):
+        ids, firsts = kernel.group_ids(columns, layouts, length)
+        return np.frombuffer(ids, np.int64), np.frombuffer(firsts, np.int64)
     groups, count = np.zeros(length, np.int64), min(length, 1)
     for column in columns:
         encoded = column.dictionary_encode(null_encoding="encode")
@@ -111,9 +122,15 @@ def last_rows(groups: Ints, count: int) -> Ints:
     return lasts
 
 
+def _stable_order(groups: Ints) -> Ints:
+    # NumPy uses a radix sort for 16-bit integers, which is several times as fast.
+    is_narrow = len(groups) and groups.min() >= 0 and groups.max() < 2**16
+    return (groups.astype(np.uint16) if is_narrow else groups).argsort(kind="stable")
+
+
 def rows_by_group(groups: Ints, count: int) -> Iterator[list[int]]:
     """Yield the positions of each of `count` groups in ascending order."""
-    order = groups.argsort(kind="stable").tolist()
+    order = _stable_order(groups).tolist()
     ends = np.bincount(groups, minlength=count).cumsum().tolist()
     return map(order.__getitem__, map(slice, [0, *ends], ends))
 
@@ -142,6 +159,12 @@ class Totals:
             np.add.at(totals, self._groups, values)
         return totals
 
+    def firsts(self) -> Ints:
+        """Return the first row, or -1 if there is none."""
+        firsts = first_rows(self._groups, self._count)
+        firsts[firsts == len(self._groups)] = -1
+        return firsts
+
     def winners(self, scores: Ints, valid: Flags) -> Ints:
         """Return the first valid row with the highest score, or -1 if no row is valid."""
         rows = np.flatnonzero(valid)
@@ -156,10 +179,16 @@ class Prefixes:
     """A reduction like `Totals` that returns, for each row, the value of its group so far."""
 
     def __init__(self, groups: Ints) -> None:
-        self._order = groups.argsort(kind="stable")
+        self._order = _stable_order(groups)
         ordered = groups[self._order]
+        starts = np.arange(len(groups))
+        starts[1:] *= ordered[1:] != ordered[:-1]
         #: For each position in `_order`, the position at which its group starts.
-        self._starts = ordered.searchsorted(ordered)
+        self._starts = np.maximum.accumulate(starts)
+
+    def firsts(self) -> Ints:
+        """Return the first row."""
+        return self._in_row_order(self._order[self._starts])
 
     def sums(self, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
         """Add the values in row order. Integers wrap around."""

@@ -24,9 +24,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from flowyarn.errors import StateError, TypeMismatchError
+from flowyarn.native.compiled import extension
 from flowyarn.records.arrow import arrow_schema, values_of
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.records.flat_columns import layouts_of
 from flowyarn.records.sql_columns import converted
 from flowyarn.records.sql_types import arrow_type, record_type
 from flowyarn.system import cloudpickle_io
@@ -156,11 +158,18 @@ class Packer:
             for index, kind in enumerate(types)
         ]
         self._trailer = np.dtype([*fields, ("nulls", "u1", (len(types) // 8 + 1,))])
+        self._layouts = layouts_of(types)
 
     def pack(
         self, columns: Sequence[pa.Array], length: int, prefixes: pa.Array | None = None
     ) -> list[bytes]:
         """Pack `length` rows. `unpack` ignores the binary `prefixes`."""
+        if length and self._layouts and (kernel := extension("columns")):
+            # The kernel reads the buffers unchecked.
+            assert layouts_of([part.type for part in columns]) == self._layouts, "wrong types"
+            assert prefixes is None or prefixes.type == _BINARY, "prefixes must be binary"
+            packed: list[bytes] = kernel.pack(columns, self._layouts, length, prefixes)
+            return packed
         trailers = np.zeros(length, self._trailer)
         parts = [] if prefixes is None else [prefixes]
         for index, column in enumerate(columns if length else ()):
@@ -190,12 +199,19 @@ class Packer:
         """
         if not rows:
             return [pa.nulls(0, kind) for kind in self._types]
-        data, width, length = b"".join(rows), self._trailer.itemsize, len(rows)
-        if len(data) > _COLUMN_BYTES_MAX:
+        if (size := sum(map(len, rows))) > _COLUMN_BYTES_MAX:
             raise StateError(
-                f"an operator needs {len(data)} bytes of its state at once, but the limit is 2 GiB",
+                f"an operator needs {size} bytes of its state at once, but the limit is 2 GiB",
                 hint="select fewer or smaller columns, or use a key with more distinct values",
             )
+        if self._layouts and (kernel := extension("columns")):
+            return [
+                pa.Array.from_buffers(
+                    kind, len(rows), [None if part is None else pa.py_buffer(part) for part in data]
+                )
+                for kind, data in zip(self._types, kernel.unpack(rows, self._layouts), strict=True)
+            ]
+        data, width, length = b"".join(rows), self._trailer.itemsize, len(rows)
         starts = np.fromiter(map(len, rows), np.int64, length).cumsum() - width
         trailers = np.ndarray(len(data) - width + 1, f"V{width}", data, strides=(1,))[starts]
         trailers = trailers.view(self._trailer)

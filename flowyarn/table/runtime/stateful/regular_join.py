@@ -19,7 +19,7 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.changelog import DELETE, INSERT
 from flowyarn.table.runtime.operators.join import LEFT, OUTER
-from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, non_null, take
+from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, group_ids, non_null, take
 from flowyarn.table.runtime.stateful.function import BatchFunction, BatchState, Signature
 from flowyarn.table.runtime.stateful.join_layout import JoinLayout
 from flowyarn.table.runtime.stateful.layout import Changelog
@@ -165,8 +165,10 @@ class RegularJoin(BatchFunction):
         """
         maps, layout = self._maps[side], self._layouts[side]
         stored = np.array(maps.get(keys, rows), np.int64) & _COPIES_MASK
-        if len(set(rows)) == len(rows) and (stored + signs).min() >= 0:
-            return stored + signs, np.zeros(len(rows), np.bool_)
+        ids, firsts = group_ids([pa.array(rows, pa.binary())], len(rows))
+        copies = stored + (signs if len(firsts) == len(rows) else Prefixes(ids).sums(signs))
+        if copies.min() >= 0:
+            return copies, np.zeros(len(rows), np.bool_)
         counts, totals = dict(zip(rows, stored.tolist(), strict=True)), []
         is_exact = layout.is_exact
         added: dict[Any, list[bytes]] = {}

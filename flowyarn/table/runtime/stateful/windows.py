@@ -9,7 +9,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain, islice
+from itertools import chain, compress, islice, repeat
+from operator import is_not
 from typing import Any, Final
 
 import numpy as np
@@ -218,20 +219,22 @@ class AlignedWindows(WindowFunction):
         keys, row_keys = self.keys(rows, side)
         parts, firsts = group_ids([column_of(ends), column_of(next_ends)], rows.length)
         tables = list(map(self._table, ends[firsts].tolist(), next_ends[firsts].tolist()))
-        groups, firsts = group_ids([column_of(parts), column_of(row_keys)], rows.length)
-        group_keys = list(map(keys.__getitem__, row_keys[firsts].tolist()))
-        accesses, values, owners = [], [], []
-        for table, members in zip(tables, rows_by_group(parts[firsts], len(tables)), strict=True):
-            state, table_keys = self.state.window(table), list(map(group_keys.__getitem__, members))
-            accesses.append((state, table_keys, members))
-            for group, value in zip(members, state.get(table_keys), strict=True):
-                if value is not None:
-                    values.append(value)
-                    owners.append(group)
-        stored = values, np.array(owners, np.int64)
-        values = self.contents.added(*stored, len(firsts), side, rows, groups)
-        for state, table_keys, members in accesses:
-            state.put(table_keys, list(map(values.__getitem__, members)))
+        groups, keys_by_table = row_keys, [keys]
+        if len(tables) > 1:
+            groups, firsts = group_ids([column_of(parts), column_of(row_keys)], rows.length)
+            # Renumber the groups, so that those of each table are consecutive.
+            order = parts[firsts].argsort(kind="stable")
+            groups, firsts = order.argsort()[groups], firsts[order]
+            by_table = np.split(row_keys[firsts], np.bincount(parts[firsts]).cumsum()[:-1])
+            keys_by_table = [list(map(keys.__getitem__, part.tolist())) for part in by_table]
+        accesses = list(zip(map(self.state.window, tables), keys_by_table, strict=True))
+        stored = list(chain.from_iterable([state.get(keys) for state, keys in accesses]))
+        is_stored = list(map(is_not, stored, repeat(None)))
+        owners = np.frombuffer(bytes(is_stored), np.bool_).nonzero()[0]
+        values = list(compress(stored, is_stored))
+        added = iter(self.contents.added(values, owners, len(stored), side, rows, groups))
+        for state, table_keys in accesses:
+            state.put(table_keys, list(islice(added, len(table_keys))))
 
     def next_due_ms(self) -> int | None:
         return None if self._next_end is None else self.timeline.last_ms(self._next_end)

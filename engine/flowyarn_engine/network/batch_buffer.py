@@ -132,7 +132,7 @@ def merge(batches: list[RecordBatch], sizes: list[int]) -> list[RecordBatch]:
     after_large = False
     for batch, size in zip(batches, sizes, strict=True):
         large = not batch.has_rows and 2 * size >= BYTES_FULL
-        if run and (large or after_large or not _can_merge(run[0], batch)):
+        if run and (large or after_large or not can_merge(run[0], batch)):
             merged.append(join(run))
             run = []
         run.append(batch)
@@ -141,7 +141,8 @@ def merge(batches: list[RecordBatch], sizes: list[int]) -> list[RecordBatch]:
     return merged
 
 
-def _can_merge(first: RecordBatch, second: RecordBatch) -> bool:
+def can_merge(first: RecordBatch, second: RecordBatch) -> bool:
+    """Return whether `join` can concatenate two batches."""
     if first.has_rows != second.has_rows or (first.keys is None) != (second.keys is None):
         return False
     if first.type_info is not second.type_info and first.type_info != second.type_info:

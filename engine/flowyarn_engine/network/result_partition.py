@@ -140,11 +140,16 @@ class ChannelResultPartition:
 
     def broadcast(self, element: ControlElement) -> None:
         """Send a control element to every channel, after all previously emitted records."""
-        self._send_waiting()
-        for group in self._groups:
-            outgoing = Outgoing(element, shared=len(group) > 1)
-            for channel in group:
+        for group, channels in enumerate(self._groups):
+            # The records and the element share one write, which wakes the consumer only once.
+            if self._buffers[group]:
+                self._send(group, more=True)
+            self._held_rows[group] = 0
+            outgoing = Outgoing(element, shared=len(channels) > 1)
+            for channel in channels:
                 channel.send(outgoing)
+        self._waiting.clear()
+        self._due_ms = None
 
     def available(self) -> bool:
         """Return whether every channel can accept another batch."""

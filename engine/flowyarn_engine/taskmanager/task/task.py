@@ -23,11 +23,13 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch, join
 from flowyarn.system.clock import Clock
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
+from flowyarn_engine.network.batch_buffer import ROWS_FULL, can_merge
 from flowyarn_engine.network.elements import (
     Barrier,
+    Element,
     EndOfData,
     EndOfInput,
     InputGate,
@@ -138,6 +140,8 @@ class Task:
         #: Partly processed input batches, as (batch, index of the next row, channel). There is at
         #: most one per input.
         self._pending: deque[tuple[RecordBatch, int, int]] = deque()
+        #: An element that was polled but could not be merged with the preceding batch.
+        self._polled: tuple[int, Element] | None = None
         #: Whether the task has just processed a new element from the input gate ahead of a partly
         #: processed batch. If so, a partly processed batch is continued next.
         self._overtaken = False
@@ -156,7 +160,7 @@ class Task:
     @property
     def single_record_mode(self) -> bool:
         """Whether records are processed one at a time because the next call may be slow."""
-        return self._single_record_budget.has_budget
+        return self._single_record_budget.has_budget and not self._size.probes
 
     @property
     def watermark(self) -> int:
@@ -172,6 +176,8 @@ class Task:
     def queued_records(self) -> int:
         """The number of unprocessed records in the gate and in partly processed batches."""
         pending_records = sum([len(batch) - start for batch, start, _ in self._pending])
+        if self._polled is not None and isinstance(self._polled[1], RecordBatch):
+            pending_records += len(self._polled[1])
         return pending_records + (self.gate.queued_records() if self.gate is not None else 0)
 
     def open(self) -> None:
@@ -254,7 +260,7 @@ class Task:
         if self._several_inputs and self.chain.paused_inputs != self._paused_inputs:
             self._paused_inputs = self.chain.paused_inputs
             self.gate.pause_inputs(self._paused_inputs)
-        polled = self.gate.poll()
+        polled, self._polled = self._polled or self.gate.poll(), None
         if polled is None:
             return False
         channel, element = polled
@@ -303,9 +309,9 @@ class Task:
         emitted = chain.records_of_source - before
         if emitted:
             elapsed_s = started.elapsed_s()
-            self._size.measured(emitted, elapsed_s)
+            self._size.measured(emitted, elapsed_s, is_complete=not chain.suspended)
             self._fan_out.measured(rows)
-            self._update_budget(emitted, elapsed_s)
+            self._update_budget(emitted, elapsed_s - self._size.fixed_s)
         if status == PollStatus.MORE:
             return Outcome.MORE
         if status == PollStatus.NOTHING:
@@ -316,7 +322,45 @@ class Task:
     # ------------------------------------------------------------------------------ elements
 
     def _take_batch(self, channel: int, batch: RecordBatch) -> None:
+        batch = self._with_task_watermarks(channel, batch)
+        # With several inputs, a later element could overtake the rest of a merged batch.
+        if not (self._several_inputs or self.single_record_mode):
+            batch = self._merge_queued(batch)
+        self._pending.appendleft((batch, 0, channel))
+        self._feed()
+
+    def _merge_queued(self, first: RecordBatch) -> RecordBatch:
+        """Append the batches that are queued in the gate, up to about the size of one call.
+
+        Each of many channels delivers few records at a time, and every call has a fixed cost.
+        Polling returns credit, so a larger merge would put more records ahead of a barrier.
+        """
         assert self.gate is not None, "a batch requires an input gate"
+        columnar = not first.has_rows
+        if len(first) >= ROWS_FULL or self.chain.takes_whole_batch(columnar):
+            return first
+        batches, space = [first], self._fan_out.rows(self._size.rows(columnar)) - len(first)
+        while space >= len(batches[-1]) and (polled := self.gate.poll()) is not None:
+            channel, element = polled
+            if isinstance(element, Watermark) and element.timestamp_ms != MAX_WATERMARK:
+                combined = self._valve.watermark(channel, element.timestamp_ms)
+                if combined is not None:
+                    last = batches[-1]
+                    batches[-1] = last.with_watermarks((*last.watermarks, (len(last), combined)))
+                    break
+            elif (
+                isinstance(element, RecordBatch)
+                and len(element) < ROWS_FULL
+                and can_merge(first, element)
+            ):
+                batches.append(self._with_task_watermarks(channel, element))
+                space -= len(element)
+            else:
+                self._polled = polled
+                break
+        return join(batches)
+
+    def _with_task_watermarks(self, channel: int, batch: RecordBatch) -> RecordBatch:
         if batch.watermarks:
             # Watermarks inside a batch belong to its channel. Operators need the task's watermark,
             # which is the minimum over all channels.
@@ -326,8 +370,7 @@ class Task:
                 if combined is not None:
                     watermarks.append((offset, combined))
             batch = batch.with_watermarks(tuple(watermarks))
-        self._pending.appendleft((batch, 0, channel))
-        self._feed()
+        return batch
 
     def _feed(self) -> None:
         """Pass the next slice of a pending batch to the chain."""
@@ -363,15 +406,15 @@ class Task:
         else:
             self.chain.process_batch(piece, input_index)
         elapsed_s = started.elapsed_s()
-        self._size.measured(len(piece), elapsed_s)
+        self._size.measured(len(piece), elapsed_s, is_complete=not self.chain.suspended)
         self._fan_out.measured(len(piece))
         self.gate.took(len(piece), elapsed_s)
-        self._update_budget(len(piece), elapsed_s)
+        self._update_budget(len(piece), elapsed_s - self._size.fixed_s)
         if columnar or piece.has_columns:
             self._size.columns_used(as_rows=piece.has_rows)
 
     def _update_budget(self, rows: int, elapsed_s: float) -> None:
-        """Update the single-record budget with the duration of a call to the chain."""
+        """Update the single-record budget with the time that `rows` records took in the chain."""
         self._single_record_budget.on_call(rows, elapsed_s)
         self.chain.single_record_mode = self.single_record_mode
 

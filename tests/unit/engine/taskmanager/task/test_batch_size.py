@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import random
 import threading
 from types import SimpleNamespace
 
@@ -81,6 +82,37 @@ def test_batch_size_stays_at_the_maximum_when_measured_durations_are_zero() -> N
     for _ in range(5_000):
         size.measured(1, 0.0)
     assert size.rows(False) == ROWS_MAX
+
+
+def sizes(size: BatchSize, fixed_s: float, per_record_s: float, calls: int) -> list[int]:
+    """Return the batch sizes of calls whose durations vary by up to a fifth."""
+    rng, batch_rows = random.Random(0), []
+    for _ in range(calls):
+        rows = size.rows(False)
+        size.measured(rows, (fixed_s + rows * per_record_s) * rng.uniform(0.9, 1.1))
+        batch_rows.append(rows)
+    return batch_rows
+
+
+@pytest.mark.parametrize("fixed_s", [0.003, 0.006, 0.02])
+@pytest.mark.parametrize("warm_up_calls", [0, 30])
+def test_high_fixed_cost_does_not_collapse_batches(fixed_s: float, warm_up_calls: int) -> None:
+    size = BatchSize()
+    sizes(size, 0.0001, 1e-5, warm_up_calls)
+    assert min(sizes(size, fixed_s, 1e-5, 300)[100:]) > 200
+
+
+def test_batches_shrink_again_after_the_fixed_cost_has_fallen() -> None:
+    size = BatchSize()
+    sizes(size, 0.02, 1e-4, 100)
+    assert max(sizes(size, 0.0, 1e-4, 100)[50:]) < 70
+
+
+@pytest.mark.parametrize(("per_record_s", "rows_max"), [(0.01, 2), (0.03, 1), (1.0, 1)])
+def test_slow_records_are_not_mistaken_for_a_fixed_cost(per_record_s: float, rows_max: int) -> None:
+    batch_rows = sizes(BatchSize(), 0.0, per_record_s, 1000)
+    assert max(batch_rows) == rows_max
+    assert batch_rows.count(1) > 990
 
 
 def test_stopwatch_excludes_scheduling_delay(monkeypatch: pytest.MonkeyPatch) -> None:

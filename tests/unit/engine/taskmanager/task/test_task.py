@@ -25,9 +25,13 @@ from flowyarn.datastream.operator_specs import (
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.records.arrow import columns_from_rows
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
-from flowyarn_engine.network.elements import EndOfInput, StreamStatus, Watermark
-from flowyarn_engine.taskmanager.task.batch_size import BatchSize
-from flowyarn_engine.taskmanager.task.single_record_budget import SingleRecordBudget
+from flowyarn_engine.network.elements import Barrier, EndOfInput, StreamStatus, Watermark
+from flowyarn_engine.taskmanager.task.batch_size import BatchSize, Stopwatch
+from flowyarn_engine.taskmanager.task.single_record_budget import (
+    CREDIT_S_MAX,
+    FIRST_S,
+    SingleRecordBudget,
+)
 from flowyarn_engine.taskmanager.task.task import Outcome, Task
 from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, Partition, flat, make_task, rows
 
@@ -39,6 +43,54 @@ def test_input_batch_is_split_into_sub_batches_of_increasing_size() -> None:
     assert task.run_slice(FOR_EVER) is Outcome.IDLE
     assert flat(partition.out) == list(range(1, 101))
     assert [len(piece) for piece in partition.out] == [1, 8, 64, 27]
+
+
+def warm_size(rows_max: int) -> BatchSize:
+    size = BatchSize(rows_max, FOR_EVER)
+    for _ in range(4):
+        size.measured(1, 0.0)
+    return size
+
+
+def test_queued_batches_are_merged_up_to_the_size_of_a_call() -> None:
+    gate = Gate(0, 0, 0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate, warm_size(7))
+    gate.elements.extend([(n % 3, rows(2 * n, 2 * n + 1)) for n in range(5)])
+    task.run_slice(-1)
+    assert len(gate.elements) == 2, "polling more would put more records ahead of a barrier"
+    task.run_slice(FOR_EVER)
+    assert partition.out == [[0, 1, 2, 3, 4, 5], [6, 7, 8, 9]]
+
+
+def test_merged_batches_do_not_cross_watermarks_or_barriers() -> None:
+    gate, barrier = Gate(0, 0), Barrier(1, 0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate, warm_size(100))
+    handler: Any = SimpleNamespace(on_barrier=lambda _, element: partition.out.append(element))
+    task.barriers = handler
+    gate.elements.extend([(0, rows(1)), (0, Watermark(9)), (1, rows(2)), (1, Watermark(5))])
+    gate.elements.extend([(0, rows(3)), (1, rows(4, 5).with_watermarks(((1, 7),)))])
+    gate.elements.extend([(0, barrier), (1, rows(6))])
+    task.run_slice(FOR_EVER)
+    assert partition.out == [[1, 2], Watermark(5), [3, 4], Watermark(7), [5], barrier, [6]]
+
+
+@pytest.mark.parametrize(
+    ("fixed_s", "per_record_s", "calls"),
+    [(0.0015, 1e-5, range(400)), (0.008, 1e-5, range(400)), (0.0, 0.002, range(1980, 2000))],
+)
+def test_single_record_mode_lasts_only_if_the_records_are_slow(
+    monkeypatch: pytest.MonkeyPatch, fixed_s: float, per_record_s: float, calls: range
+) -> None:
+    gate, budget = Gate(0), SingleRecordBudget(FIRST_S, CREDIT_S_MAX)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate, BatchSize(), caution=budget)
+    monkeypatch.setattr(
+        Stopwatch, "elapsed_s", lambda _: fixed_s + per_record_s * len(partition.out[-1])
+    )
+    gate.elements.append((0, rows(*range(2000))))
+    while task.run_slice(FOR_EVER) is Outcome.MORE:
+        pass
+    assert flat(partition.out) == list(range(2000))
+    assert len(partition.out) in calls
 
 
 def test_task_stops_processing_when_its_time_slice_expires() -> None:

@@ -41,6 +41,7 @@ from flowyarn_engine.graph.declared_types import (
     declared_outputs,
 )
 from flowyarn_engine.graph.operator_ids import operator_ids
+from flowyarn_engine.graph.pipelines import number_pipelines
 from flowyarn_engine.graph.plan import job_plan
 from flowyarn_engine.graph.resnapshot import mirror_specs
 from flowyarn_engine.graph.state_identities import state_identities
@@ -128,7 +129,7 @@ class _Builder(Struct, dict=True):
         # Record which blob contains each class that was pickled by value. Restored state may hold
         # instances of such a class even if the operator's own functions do not refer to it.
         graph.environment.classes.update(class_index(self._pickles))
-        _number_pipelines(graph)
+        number_pipelines(graph, chains)
         plan = job_plan(self.job_id, graph.name, graph.batch, chains, ids)
         graph.plan_json = json.dumps(plan)
         graph.blobs.extend(sorted(self.blobs))
@@ -250,27 +251,6 @@ class _Builder(Struct, dict=True):
         digest = hashlib.sha256(data).hexdigest()
         self.blobs[digest] = self._pickles[digest] = data
         return digest
-
-
-def _number_pipelines(graph: pb.JobGraph) -> None:
-    """Group the vertices into numbered pipelines, whose tasks share a thread in each slot.
-
-    A pipeline is a linear sequence of vertices without branches or merges. A vertex joins its
-    producer's pipeline if it has exactly one producer and is that producer's only consumer.
-    """
-    producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
-    consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
-    for edge in graph.edges:
-        producers[edge.target].add(edge.source)
-        consumers[edge.source].add(edge.target)
-    pipelines: dict[str, int] = {}
-    for number, vertex in enumerate(graph.vertices):
-        pipeline = number
-        if len(producers[vertex.id]) == 1:
-            (producer,) = producers[vertex.id]
-            if len(consumers[producer]) == 1:
-                pipeline = pipelines[producer]
-        pipelines[vertex.id] = vertex.pipeline = pipeline
 
 
 def _exclusive_inputs(node: StreamNode) -> frozenset[int]:

@@ -9,6 +9,7 @@ does not change which records are late.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
@@ -55,6 +56,8 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
         self._rested_at_ms = 0
         self._timer_ms: int | None = None
         self._last_key: list[Any] = []
+        #: The time for which the function has waited for the CPU or the GIL in the current flush.
+        self._waited_ms = 0.0
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -177,14 +180,30 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
                 end_ms = self.context.clock.now_ms()
                 self._rested_at_ms = end_ms + self.spec.latency_ms
                 self._rows_max = self.spec.size
-                if end_ms > now_ms:
-                    self._rows_max = min(self._rows_max, rows * _FLUSH_MS // (end_ms - now_ms))
+                if (busy_ms := end_ms - now_ms - self._waited_ms) > 0:
+                    self._rows_max = min(self._rows_max, int(rows * _FLUSH_MS / busy_ms))
             self.output.emit_watermark(watermark)
             self._schedule()
             if then is not None:
                 then()
 
-        self.run_chunks(results(), done)
+        self._waited_ms = 0.0
+        self.run_chunks(results() if self.calls_functions else self._timed(results()), done)
+
+    def _timed(self, batches: Iterator[RecordBatch]) -> Iterator[RecordBatch]:
+        """Add the time for which a function without user code does not run to `_waited_ms`.
+
+        Each Arrow call releases the GIL, so this time hardly depends on the number of rows. Smaller
+        buffers would multiply it.
+        """
+        now_ms = self.context.clock.now_ms
+        while True:
+            started_ms = now_ms() - 1000 * time.thread_time()
+            batch = next(batches, None)
+            self._waited_ms += max(0.0, now_ms() - 1000 * time.thread_time() - started_ms)
+            if batch is None:
+                return
+            yield batch
 
     def _processed(self, side: int, arrivals: list[Arrival]) -> Iterator[RecordBatch]:
         """Pass records to the function in batches of at most `spec.size`."""

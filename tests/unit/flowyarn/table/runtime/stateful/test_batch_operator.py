@@ -74,6 +74,26 @@ def test_full_buffer_is_processed_at_once() -> None:
         assert len(harness.records) == 4
 
 
+@pytest.mark.parametrize(("cpu_s", "processed"), [(0.0, 1), (1.0, 5)])
+def test_buffer_shrinks_for_slow_processing_but_not_for_lack_of_cpu(
+    monkeypatch: pytest.MonkeyPatch, cpu_s: float, processed: int
+) -> None:
+    calls, process = [], FirstRows.process
+    monkeypatch.setattr(batch_function.time, "thread_time", lambda: cpu_s * len(calls))
+    with numbering() as harness:
+        (operator,) = harness.chain.operators.values()
+        clock: Any = operator.context.clock
+
+        def slow_process(*arguments: Any) -> Any:
+            calls.append(arguments)
+            clock.advance(1000)
+            return process(*arguments)
+
+        monkeypatch.setattr(FirstRows, "process", slow_process)
+        send(harness, "aaaaa")
+        assert len(harness.records) == processed
+
+
 def test_barrier_flushes_the_buffer() -> None:
     with numbering() as harness:
         send(harness, "aa")

@@ -1,0 +1,58 @@
+"""Grouping of vertices into pipelines, whose tasks share a thread in each slot.
+
+Separate threads keep a blocking function from stalling other branches. They are costly for
+vectorized operators, because every Arrow call releases the GIL and then waits to acquire it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from flowyarn.datastream.operator_specs import (
+    BatchFunctionSpec,
+    CalcSpec,
+    OperatorSpec,
+    SourceSpec,
+    TimestampsAndWatermarksSpec,
+)
+from flowyarn_engine.graph import job_graph_pb2 as pb
+from flowyarn_engine.graph.chaining import Chain
+
+
+def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
+    """Set the pipeline of each vertex. `chains` has the order of the vertices.
+
+    A vertex joins its producer's pipeline if it has exactly one producer and is that producer's
+    only consumer. In streaming mode, a vectorized query operator with several producers also takes
+    over each pipeline that cannot block and has no other consumer.
+    """
+    producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
+    consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
+    for edge in graph.edges:
+        producers[edge.target].add(edge.source)
+        consumers[edge.source].add(edge.target)
+    pipelines: dict[str, int] = {}
+    blocking: set[int] = set()
+    for number, (vertex, chain) in enumerate(zip(graph.vertices, chains, strict=True)):
+        exclusive = {pipelines[key] for key in producers[vertex.id] if len(consumers[key]) == 1}
+        pipelines[vertex.id] = number
+        if len(producers[vertex.id]) == 1 and exclusive:
+            (pipelines[vertex.id],) = exclusive
+        elif isinstance(chain.head.transformation.spec, BatchFunctionSpec) and not graph.batch:
+            merged = exclusive - blocking
+            pipelines = {key: number if old in merged else old for key, old in pipelines.items()}
+        if any(_may_block(operator.node.transformation.spec) for operator in chain.operators):
+            blocking.add(pipelines[vertex.id])
+    for vertex in graph.vertices:
+        vertex.pipeline = pipelines[vertex.id]
+
+
+def _may_block(spec: OperatorSpec) -> bool:
+    """Return whether an operator may wait for an external system. A source reader must not."""
+    if isinstance(spec, SourceSpec | TimestampsAndWatermarksSpec):
+        strategy = spec.watermark_strategy if isinstance(spec, SourceSpec) else spec.strategy
+        times = None if strategy is None else strategy.batch_times
+        return times is not None and bool(times.functions)
+    if isinstance(spec, CalcSpec):
+        return bool(spec.calculation.functions)
+    return not isinstance(spec, BatchFunctionSpec) or bool(spec.function.functions)

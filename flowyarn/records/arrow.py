@@ -372,9 +372,12 @@ def column_decoder(type_info: TypeInformation) -> Callable[[pa.Array], list[Any]
 def milliseconds_of(column: pa.Array) -> array[int]:
     """Round naive timestamps down to epoch milliseconds, with NO_TIMESTAMP for nulls."""
     # A cast to milliseconds would round times before 1970 up.
-    is_nanos = pa.types.is_timestamp(column.type) and column.type.unit == "ns"
-    ticks = column if is_nanos else column.cast(pa.timestamp("us"), safe=False)
-    epoch_ms = ticks.cast(pa.int64()).fill_null(0).to_numpy() // (1_000_000 if is_nanos else 1000)
+    unit = column.type.unit if pa.types.is_timestamp(column.type) else None
+    is_nanos = unit == "ns"
+    ticks = column if unit in ("us", "ns") else column.cast(pa.timestamp("us"), safe=False)
+    ticks = ticks.view(pa.int64())
+    ticks = ticks.fill_null(0) if column.null_count else ticks
+    epoch_ms = ticks.to_numpy() // (1_000_000 if is_nanos else 1000)
     if column.null_count:
         epoch_ms[column.is_null().to_numpy(zero_copy_only=False)] = NO_TIMESTAMP
     times = array("q")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from json.encoder import encode_basestring
 from typing import Final
 
 import numpy as np
@@ -80,7 +81,7 @@ def _objects(rows: pa.StructArray, row_type: RowTypeInfo, encoding: JsonEncoding
     parts: list[pa.Array | str] = []
     fields = zip(row_type.get_field_names(), row_type.get_field_types(), strict=True)
     for (name, field_type), values in zip(fields, rows.flatten(), strict=True):
-        key = jackson_bytes(f",{encoding.encoder(Types.STRING())(name)}:").decode()
+        key = jackson_bytes(f",{encode_basestring(name)}:").decode()
         texts = encode_column(values, field_type, encoding)
         if encoding.ignore_null_fields:
             parts.append(concat(key, texts).fill_null(""))

@@ -23,20 +23,23 @@ class Frame:
         length: The number of rows.
         load: Returns the column with an index, in the given Arrow type.
         encoded: Returns the column with an index if it is dictionary-encoded, and otherwise None.
+        selection: The frame of which this is a subset, and a function that filters its columns.
     """
 
-    __slots__ = ("_columns", "_load", "encoded", "length")
+    __slots__ = ("_columns", "_load", "_selection", "encoded", "length")
 
     def __init__(
         self,
         length: int,
         load: Callable[[int, pa.DataType], pa.Array],
         encoded: Callable[[int], pa.DictionaryArray | None] = lambda index: None,
+        selection: tuple[Frame, Callable[[pa.Array], pa.Array]] | None = None,
     ) -> None:
         self.length = length
         self.encoded = encoded
         self._load = load
-        self._columns: dict[int, pa.Array] = {}
+        self._selection = selection
+        self._columns: dict[int | tuple[int, ...], pa.Array] = {}
 
     @classmethod
     def of(cls, batch: pa.RecordBatch) -> Frame:
@@ -57,6 +60,15 @@ class Frame:
             column = self._columns[index] = self._load(index, column_type)
         return column if column.type == column_type else converted(column, column_type)
 
+    def field(self, path: tuple[int, ...], read: Callable[[Frame], pa.Array]) -> pa.Array:
+        """Return the nested field that `read` extracts, without filtering its sibling fields."""
+        if self._selection is None:
+            return read(self)
+        if path not in self._columns:
+            frame, select = self._selection
+            self._columns[path] = select(frame.field(path, read))
+        return self._columns[path]
+
     def where(self, mask: pa.Array) -> Frame:
         """Return the rows for which a mask without NULLs is true."""
         length = mask.true_count
@@ -72,14 +84,16 @@ class Frame:
         def load(index: int, column_type: pa.DataType) -> pa.Array:
             if index not in self._columns and (codes := encoded(index)) is not None:
                 return converted(codes, column_type)
-            column = self.column(index, column_type)
+            return select(self.column(index, column_type))
+
+        def select(column: pa.Array) -> pa.Array:
             if is_dense and not (
-                pa.types.is_primitive(column_type) or pa.types.is_decimal(column_type)
+                pa.types.is_primitive(column.type) or pa.types.is_decimal(column.type)
             ):
                 return column.filter(mask)
             return pc.take(column, positions, boundscheck=False)
 
-        return Frame(length, load, encoded)
+        return Frame(length, load, encoded, (self, select))
 
 
 def flags_of(mask: pa.Array) -> npt.NDArray[np.bool_]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 import pyarrow as pa
@@ -191,9 +192,22 @@ def _vectorized(
     kernel, may_raise = form
     evaluate = _with_fallback(expression, kernel, [part.evaluate for part in parts], zone)
     is_safe = is_safe and not may_raise
-    if is_safe:
+    if is_safe and (path := _path(expression)):
+        evaluate = partial(Frame.field, path=path, read=evaluate)
+    elif is_safe:
         evaluate = _on_dictionary(expression, evaluate)
     return Node(expression, operands, evaluate, is_safe, row_functions=names)
+
+
+def _path(expression: Expression) -> tuple[int, ...] | None:
+    """Return the indices of a column or of a field that is nested in a column, otherwise None."""
+    if isinstance(expression, Reference):
+        return (expression.index,)
+    if _name(expression) != "FIELD" or not isinstance(expression, Apply):
+        return None
+    row, index = expression.arguments
+    path = _path(row)
+    return (*path, index.value) if path and isinstance(index, Constant) else None
 
 
 def _on_dictionary(expression: Expression, evaluate: Evaluate) -> Evaluate:

@@ -109,3 +109,27 @@ def test_parquet_source_skips_unused_nested_fields(
     expected = [f"+I[{2 * n}, {n % 3}]" for n in range(10, 400)]
     assert capfd.readouterr().out.splitlines() == expected
     assert read == ["bid.price", "bid.note", "bid.ts"]
+
+
+@pytest.mark.parametrize("divisor", [2, 50])
+def test_nested_fields_are_filtered_with_their_rows(tmp_path: Path, divisor: int) -> None:
+    pages = [
+        None if n % 7 == 0 else {"url": f"u{n}", "owner": None if n % 5 == 0 else {"id": -n}}
+        for n in range(400)
+    ]
+    parquet.write_table(pa.table({"n": range(400), "page": pages}), tmp_path / "events")
+    _, t_env = environments()
+    t_env.execute_sql(
+        "CREATE TABLE events (n BIGINT, page ROW<url STRING, owner ROW<id BIGINT>>) "
+        f"WITH ('connector' = 'filesystem', 'format' = 'parquet', 'path' = '{tmp_path}')"
+    )
+    result = t_env.execute_sql(
+        "SELECT page.url, page.owner.id, CASE WHEN n > 99 THEN 1 / (page.owner.id + 1) END "
+        f"FROM events WHERE MOD(n, {divisor}) <> 0"
+    )
+    assert list(map(tuple, result.collect())) == [
+        (page and page["url"], owner and -n, 0 if owner and n > 99 else None)
+        for n, page in enumerate(pages)
+        for owner in [page and page["owner"]]
+        if n % divisor
+    ]

@@ -256,3 +256,21 @@ def test_arbitrary_integer_keys_are_routed_identically_as_a_column_and_one_by_on
 
 def test_single_subtask_receives_all_keys():
     assert KeyGrouper(128, 1).subtasks_of_column(pa.array([1, 2]))[0].tolist() == [0, 0]
+
+
+@given(
+    st.lists(
+        st.integers(-(2**63) - 2, 2**63 + 2) | st.text(st.characters(exclude_categories=())),
+        max_size=20,
+    )
+    | st.lists(st.text("abc", max_size=13)),
+    st.integers(1, key_groups.MAX_PARALLELISM_MAX),
+    st.data(),
+)
+def test_subtasks_of_int_and_string_keys_follow_their_key_groups(keys, max_parallelism, data):
+    """With the compiled extension, `KeyGrouper` has its own implementation of the hash."""
+    parallelism = data.draw(st.just(max_parallelism) | st.integers(1, max_parallelism))
+    assert KeyGrouper(max_parallelism, parallelism).subtasks(keys) == [
+        subtask_for_key_group(key_group(key, max_parallelism), max_parallelism, parallelism)
+        for key in keys
+    ]

@@ -4,7 +4,8 @@ A frame consists of a 16-byte header and a payload. A batch is not converted bet
 columns for sending. Columns are sent as an Arrow IPC message, and the schema is sent once per
 channel, before the first batch that uses it. Rows are sent as one protocol 5 pickle with large
 buffers out of band, uncopied. Keys are pickled together with their rows, so a key that is a field
-of its row costs only a reference.
+of its row costs only a reference. If available, `flowyarn/native/pickler.pyx` writes the pickle of
+plain data.
 
 Each channel has one `Encoder` and one `Decoder`. They track the current schema, record type and key
 index (the sender's mapping from keys to integer key IDs). Decoding unpickles data and can therefore
@@ -28,6 +29,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.types import Row, packed
 from flowyarn.errors import ClusterError, SerializationError
+from flowyarn.native.compiled import extension
 from flowyarn.records.batch import KeyIds, RecordBatch, Watermarks
 from flowyarn.system.cloudpickle_io import dumps, loads, pickled_plain
 from flowyarn_engine.network.batch_buffer import ROWS_FULL, approximate_bytes, arrow_data
@@ -103,6 +105,7 @@ DICTIONARIES: Final = 16
 STREAM_BEGINS: Final = 32
 NUMBERS: Final = 64
 ROW_KINDS: Final = 128  # the last column contains the row kinds
+PRIVATE: Final = 16  # in ROWS: the records share no mutable objects (see `RecordBatch.private`)
 SET: Final = 1  # means "idle" in a STATUS frame, "drain" in END and "stop" in BARRIER
 DRAIN: Final = 2  # in BARRIER: the job is drained
 WHOLE: Final = 4  # in BARRIER: the snapshot must be complete, not incremental
@@ -110,6 +113,7 @@ WHOLE: Final = 4  # in BARRIER: the snapshot must be complete, not incremental
 _LONG = struct.Struct("<q")
 _BARRIER = struct.Struct("<qqq")
 _PADDING: Final = bytes(8)
+_PICKLER: Final = extension("pickler")
 
 
 class Frame(NamedTuple):
@@ -228,7 +232,9 @@ def encode_rows(batch: RecordBatch) -> Frame:
         flags |= KEYS
         data = (batch.keys, data)
     buffers: list[pickle.PickleBuffer] = []
-    pickled = pickled_plain(data) if batch.keys is None and _are_plain(rows) else None
+    pickled = None if _PICKLER is None else _PICKLER.dumps(data)
+    if pickled is None and batch.keys is None and _are_plain(rows):
+        pickled = pickled_plain(data)
     if pickled is None:
         pickled = _pickle(data, buffers)
     if buffers:
@@ -239,6 +245,8 @@ def encode_rows(batch: RecordBatch) -> Frame:
             parts.append(raw_buffer)
             if len(raw_buffer) % 8:
                 parts.append(_PADDING[: 8 - len(raw_buffer) % 8])
+    elif batch.private:  # Records with buffers are views of the frame, so they still need a copy.
+        flags |= PRIVATE
     parts.append(pickled)
     return _checked(frame(ROWS, *parts, flags=flags, count=len(batch)))
 
@@ -405,7 +413,8 @@ class Decoder:
         keys = None
         if flags & KEYS:
             keys, rows = rows
-        return RecordBatch(rows, None, timestamps, keys, self._type, watermarks)
+        private = bool(flags & PRIVATE)
+        return RecordBatch(rows, None, timestamps, keys, self._type, watermarks, private=private)
 
     def _columns(self, flags: int, count: int, view: memoryview) -> RecordBatch:
         import pyarrow as pa

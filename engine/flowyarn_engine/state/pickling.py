@@ -22,8 +22,11 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from flowyarn.errors import StateError
+from flowyarn.native.compiled import extension
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.moved_modules import current_name
+
+_PLAIN_PICKLER: Final = extension("pickler")
 
 #: The standard library classes that may be instantiated when a stream record is rebuilt from text,
 #: such as a replayed dead letter. `find_class_of_data` enforces this allowlist.
@@ -138,8 +141,9 @@ def dumps(value: Any, description: str) -> bytes:
         SerializationError: If the value cannot be pickled. The message refers to it as
             `description`.
     """
+    pickled: bytes | None = None if _PLAIN_PICKLER is None else _PLAIN_PICKLER.dumps(value)
     try:
-        return pickle.dumps(value, cloudpickle_io.PROTOCOL)
+        return pickled or pickle.dumps(value, cloudpickle_io.PROTOCOL)
     # Pickling runs user code, which may raise any exception. Retry with cloudpickle, which supports
     # more classes. If cloudpickle fails too, its error is the one reported to the user.
     except Exception:

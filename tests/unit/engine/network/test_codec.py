@@ -247,3 +247,13 @@ def test_rows_with_shared_or_cyclic_references_round_trip() -> None:
         decoded = Decoder().decode(encoded.kind, encoded.flags, encoded.records, payload)
         assert isinstance(decoded, RecordBatch)
         assert repr(decoded.rows()) == repr(values)
+
+
+def test_received_records_are_private_only_if_they_were_sent_as_private() -> None:
+    (own,) = Link().send(RecordBatch.from_rows([[1], [2]], private=True))
+    assert own.own_records() is own
+    (shared,) = Link().send(RecordBatch.from_rows([[1]] * 2))
+    first, second = shared.own_records().rows()
+    assert first is not second
+    (views,) = Link().send(RecordBatch.from_rows([np.arange(1000)], private=True))
+    assert not views.private

@@ -39,8 +39,15 @@ class MessageLineFormat(StreamFormat):
 
     def batch(self, data: bytes, path: str, offset: int) -> RecordBatch | None:
         """Deserialize a non-empty block of lines that starts at `offset` in the file `path`."""
+        lines = data.removesuffix(b"\n").split(b"\n")
+        if self.schema.prefers_columns:
+            messages = [line.removesuffix(b"\r") for line in lines] if b"\r" in data else lines
+            if (columns := self.schema.deserialize_columns(messages)) is not None:
+                from flowyarn.formats.columnar_fallback import batch_of
+
+                return batch_of(columns, self._type)
         rows: list[Any] = []
-        for line in data.removesuffix(b"\n").split(b"\n"):
+        for line in lines:
             try:
                 result = self.schema.deserialize(line.removesuffix(b"\r"))
             except InputError as error:

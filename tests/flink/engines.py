@@ -15,6 +15,7 @@ from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 from flowyarn.errors import FlowyarnError
+from flowyarn.native.compiled import extension
 from flowyarn.records.data_types import DataType, DataTypes, RowType
 from flowyarn.table import EnvironmentSettings, TableEnvironment
 from tests.flink.comparison import from_json
@@ -275,6 +276,8 @@ class Flowyarn(Engine):
                 assert rows == expected, "a batch differs from single messages"
             columnar = json.dumps(notation(_or_error(decoder.columnar_changes, payloads)))
             assert columnar in ("null", expected), f"columns differ from rows for {payloads}"
+            if format.endswith("json") and ERROR not in parts and extension("json_columns"):
+                assert columnar != "null" or None in payloads, f"no columns for {payloads}"
         return results
 
     def _encode(

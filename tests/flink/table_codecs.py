@@ -15,7 +15,7 @@ from flowyarn.connectors.kafka.sink import KafkaSinkBuilder
 from flowyarn.connectors.kafka.source import KafkaSourceBuilder
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.errors import SqlError
-from flowyarn.formats.json.columnar import MESSAGES_MIN
+from flowyarn.formats.csv.columnar import MESSAGES_MIN
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table import EnvironmentSettings, TableEnvironment, connectors
 from flowyarn.table.formats.base import message_format, row_type
@@ -101,7 +101,7 @@ class TableDecoder:
 
     def columnar_changes(self, messages: Sequence[bytes | None]) -> list[tuple[str, Any]] | None:
         """Decode messages as one columnar batch. Return None if the format declines."""
-        # The formats decline small batches.
+        # The CSV format declines small batches.
         decoded = self._decoder.columns([run_of(messages)] * (MESSAGES_MIN // len(messages) + 1))
         if decoded is None:
             return None

@@ -1,7 +1,4 @@
-"""Vectorized parsing of simple CSV messages into Arrow columns.
-
-See `flowyarn.formats.json.columnar` for the JSON equivalent.
-"""
+"""Vectorized parsing of simple CSV messages into Arrow columns."""
 
 from __future__ import annotations
 
@@ -10,10 +7,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.common.typeinfo import BasicType, BasicTypeInfo, RowTypeInfo
-from flowyarn.formats.json.columnar import MESSAGES_MIN
 
 if TYPE_CHECKING:
     import pyarrow as pa
+
+#: The minimum batch size. Below it, Arrow's fixed overhead makes the row-by-row parser faster.
+MESSAGES_MIN: Final = 50
 
 #: Types that Arrow either parses exactly like the row-by-row parser or rejects.
 _PLAIN: Final = frozenset({BasicType.STRING, BasicType.INT, BasicType.LONG, BasicType.DOUBLE})

@@ -1,213 +1,262 @@
-"""Vectorized parsing of JSON objects into Arrow columns, ten times as fast as row by row.
+"""Parsing of JSON messages into Arrow columns by the compiled extension `json_columns`.
 
-Arrow's parser is stricter than `JsonRowDeserializationSchema`, which accepts "1" as a number and a
-number as a string. If Arrow rejects any message, the whole batch falls back to that schema.
+This module describes a row type to the extension, as `decoder` does for the row path. The extension
+declines every unusual message, which then takes the row path alone.
 """
 
 from __future__ import annotations
 
-import contextlib
+import datetime
+import enum
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from flowyarn.common.serialization import DeserializationSchema
 from flowyarn.common.typeinfo import (
+    BasicType,
+    BasicTypeInfo,
+    DateTypeInfo,
+    DecimalTypeInfo,
+    LocalTimeTypeInfo,
+    MapTypeInfo,
     RowTypeInfo,
+    TimeIntervalTypeInfo,
     TimestampTypeInfo,
+    TimeTypeInfo,
     TypeInformation,
-    Types,
-    UtcTimestampTypeInfo,
     element_type,
-    is_decimal,
+    is_instant,
 )
+from flowyarn.common.types import RowKind
+from flowyarn.formats.json.decoder import Converters
+from flowyarn.native.compiled import extension
 from flowyarn.records.conversion import is_bytes
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: Types whose values Arrow either parses exactly as the deserialization schema does, or rejects.
-_PLAIN: Final = (
-    *(Types.STRING(), Types.BOOLEAN()),
-    *(Types.BYTE(), Types.SHORT(), Types.INT(), Types.LONG()),
-)
-_FLOATS: Final = (Types.FLOAT(), Types.DOUBLE())
-
-_DATE: Final = r"[1-9]\d{3}-\d\d-\d\d"
-_TIME: Final = r"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d"
-_TIMESTAMP: Final = rf"{_DATE}<separator>{_TIME}(?:\.\d{{1,9}})?"
-#: RE2 patterns for the strings that Arrow either converts exactly as the schema does, or rejects.
-_NOTATIONS: Final[dict[TypeInformation, str]] = {
-    Types.SQL_DATE(): _DATE,
-    Types.SQL_TIME(): _TIME,
-    Types.SQL_TIMESTAMP(): f"{_TIMESTAMP}<zone>",
-    Types.INSTANT(): f"{_TIMESTAMP}Z",
-    UtcTimestampTypeInfo(): f"{_TIMESTAMP}Z",
-    Types.BIG_DEC(): r"(?:-?0\.\d{1,28}|0|-?[1-9]\d{0,27}(?:\.\d{1,28})?)(?:[eE][+-]?\d)?",
-}
-#: Timestamp standard -> the patterns for `<separator>` and `<zone>`.
-_TIMESTAMP_PARTS: Final = {"SQL": (" ", ""), "ISO-8601": ("T", "Z?"), None: ("[ T]", "Z?")}
-
-#: The minimum batch size. Below it, Arrow's fixed overhead makes Python's `json` faster.
-MESSAGES_MIN: Final = 50
-
-#: Input that Arrow accepts but the schema does not: unquoted NaN and infinity. Each pattern follows
-#: its first byte, which is much faster to search for.
-_CONSTANTS: Final = (
-    (b"N", re.compile(rb"NaN\s*[,}\]]")),
-    (b"I", re.compile(rb"Inf(?:inity)?\s*[,}\]]")),
-)
+#: Offsets have 32 bits. A message is declined if a column would get more bytes or elements.
+OFFSET_MAX: Final = 2**31 - 2
 
 
-class _Declined(Exception):
-    """A type or a value needs the row-by-row parser."""
+class Notation(enum.IntFlag):
+    """The accepted variants of a time or timestamp. The extension has the same values."""
+
+    SPACE = 1
+    LETTER_T = 2
+    #: `T` is accepted only with six fractional digits.
+    LETTER_T_WITH_MICROS = 4
+    NO_SECONDS = 8
+    NO_ZONE = 16
+    LETTER_Z = 32
+    OFFSET = 64
+    #: The fraction of a second is dropped.
+    WHOLE_SECONDS = 128
 
 
-class JsonColumnParser:
-    """A parser of messages into the columns of a row type.
+@dataclass(frozen=True)
+class Node:
+    """The description of an Arrow array and of the JSON values that it is read from.
 
-    Arrow parses dates, times and decimals as strings. They are converted only if all of them have
-    the usual notation.
+    Attributes:
+        kind: One of the extension's `KINDS`.
+        width: The bytes per value or offset. A boolean has one byte until the batch is complete.
+        field_count: The number of a row's leading children that are members of its JSON object.
+        scale: The scale of a decimal, or the microseconds per unit of an `epoch`.
+        maximum: The largest value of an integer.
+        name: The key of a field.
+        member: For metadata, the key of the value in the object `name`, or None for `name` itself.
+        in_payload: For metadata, whether `name` is a key of the payload instead of the message.
+    """
+
+    kind: str
+    width: int = 0
+    children: tuple[Node, ...] = ()
+    field_count: int = 0
+    precision: int = 0
+    scale: int = 0
+    maximum: int = 0
+    notation: int = 0
+    name: str | None = None
+    member: str | None = None
+    in_payload: bool = True
+
+
+@dataclass(frozen=True)
+class RowKeys:
+    """The location of the rows in a change event.
+
+    Attributes:
+        new: The key of the new row.
+        old: The key of the previous row, if the format has one.
+        old_is_partial: Whether `old` has only the changed columns, and a deleted row is in `new`.
+        has_arrays: Whether `new` and `old` are arrays with one element per changed row.
+    """
+
+    new: str
+    old: str | None
+    old_is_partial: bool
+    has_arrays: bool
+
+
+@dataclass(frozen=True)
+class Envelope:
+    """The layout of a change event, whose values are read like those of `TreeConverters`.
+
+    Attributes:
+        operation: The key of the operation.
+        operations: The row kinds that each operation emits.
+        payload: The key of the event in the message, or None if the message is the event.
+        filters: The pattern that each of these fields must match, or the message is skipped.
+        metadata: The columns that follow those of the row.
+        has_decimals: See `TreeParser`.
+    """
+
+    operation: str
+    operations: Mapping[str, tuple[RowKind, ...]]
+    rows: RowKeys
+    payload: str | None
+    filters: Mapping[str, re.Pattern[str]]
+    metadata: Sequence[Node]
+    has_decimals: bool
+
+
+class _UnsupportedTypeError(Exception):
+    """Only the row path can read a type."""
+
+
+class ColumnParser:
+    """The implementation of `deserialize_columns` for a schema that reads JSON.
 
     Args:
-        timestamp_standard: See `Converters`.
+        row_type: The type of the records, which ends with the metadata of `envelope`.
+        options: The options of the row path.
+        envelope: The layout of the change events, or None if each message is a row.
     """
 
-    def __init__(self, type_info: RowTypeInfo, timestamp_standard: str | None) -> None:
-        import pyarrow as pa
+    def __init__(
+        self,
+        row_type: RowTypeInfo,
+        options: Converters,
+        envelope: Envelope | None = None,
+    ) -> None:
+        from flowyarn.records.arrow import MESSAGE_INDEX, ROW_KIND, arrow_schema
 
-        self._type = type_info
-        self._standard = timestamp_standard
-        #: The names of all fields at any depth, each with whether it is a decimal.
-        self._names: set[tuple[str, bool]] = set()
-        self._schema: pa.Schema | None = None
-        with contextlib.suppress(_Declined):
-            self._schema = pa.schema(self._parsed_type(type_info))
-        # `_quote_decimals` finds fields by name only, so it must not match other fields.
-        self._decimal_keys = [
-            f'"{name}":'.encode()
-            for name, has_decimals in self._names
-            if has_decimals and name.isidentifier() and (name, False) not in self._names
-        ]
-        if any('"' in name for name, _ in self._names):
-            self._decimal_keys = []
-
-    def _parsed_type(self, type_info: TypeInformation) -> pa.DataType:
-        """Return the type as which Arrow parses the values of a type."""
-        import pyarrow as pa
-
-        from flowyarn.records.arrow import arrow_type
-
-        if isinstance(type_info, RowTypeInfo):
-            names, types = type_info.get_field_names(), type_info.get_field_types()
-            if not 0 < len({*names}) == len(names):
-                raise _Declined
-            self._names.update(zip(names, map(is_decimal, types), strict=True))
-            return pa.struct(list(zip(names, map(self._parsed_type, types), strict=True)))
-        if (element := element_type(type_info)) is not None and not is_bytes(type_info):
-            return pa.list_(self._parsed_type(element))
-        if type_info in _FLOATS:
-            return pa.float64()
-        if type_info in _PLAIN:
-            return arrow_type(type_info)
-        if type_info in _NOTATIONS or is_decimal(type_info):
-            return pa.string()
-        raise _Declined
-
-    def parse(self, messages: Sequence[bytes]) -> pa.RecordBatch | None:
-        """Parse the messages into a batch with one row per message, in order.
-
-        Returns:
-            The batch, or `None` if any message needs the row-by-row parser.
-        """
-        import pyarrow as pa
-        from pyarrow import json
-
-        from flowyarn.records.arrow import arrow_schema
-
-        if self._schema is None:
-            return None
-        text = b"\n".join(messages)
-        if not _are_objects(messages, text):
-            return None
-        if any(first in text and pattern.search(text) for first, pattern in _CONSTANTS):
-            return None
-        for key in self._decimal_keys:
-            text = _quote_decimals(text, key)
+        self._parser = None
+        if (native := extension("json_columns")) is None:
+            return
+        trailing = () if envelope is None else (*envelope.metadata, _integer(1), _integer(4))
+        count = len(row_type.get_field_names()) - (len(envelope.metadata) if envelope else 0)
         try:
-            if not text.isascii():
-                text.decode()
-            table = json.read_json(
-                pa.BufferReader(text),
-                json.ReadOptions(use_threads=False, block_size=len(text) + 1),
-                json.ParseOptions(explicit_schema=self._schema, unexpected_field_behavior="ignore"),
-            )
-            if b"\\" in text:
-                table.validate(full=True)  # an escaped lone surrogate can result in invalid UTF-8
-            if table.num_rows != len(messages):
-                return None
-            (parsed,) = table.select(self._schema.names).combine_chunks().to_batches()
-            arrays = list(map(self._convert, parsed.columns, self._type.get_field_types()))
-        except (pa.ArrowInvalid, pa.ArrowNotImplementedError, UnicodeDecodeError, _Declined):
+            plan = _row(row_type, options.timestamp_standard, count)
+        except _UnsupportedTypeError:
+            return
+        plan = replace(plan, children=plan.children + trailing)
+        self._schema = arrow_schema(row_type)
+        if envelope is not None:
+            self._schema = self._schema.append(ROW_KIND).append(MESSAGE_INDEX)
+        self._parser = native.Parser(plan, options, envelope, OFFSET_MAX)
+
+    def parse(self, messages: Sequence[bytes]) -> tuple[pa.RecordBatch, list[int]] | None:
+        """Return the records of the accepted messages, and the indexes of the declined messages.
+
+        The result is None if the extension is missing or does not support the type.
+        """
+        return None if self._parser is None else self._parser.parse(messages, self._import)
+
+    def deserialize(
+        self, schema: DeserializationSchema, messages: Sequence[bytes]
+    ) -> pa.RecordBatch | None:
+        """Return the records of all messages, of which `schema` reads those that are declined."""
+        if (result := self.parse(messages)) is None:
             return None
-        return pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(self._type))
+        columns, declined = result
+        if not declined:
+            return columns
+        from flowyarn.formats.columnar_fallback import with_declined_messages
 
-    def _convert(self, values: pa.Array, type_info: TypeInformation) -> pa.Array:
-        """Convert parsed values to the Arrow type of `type_info`."""
+        return with_declined_messages(schema, messages, columns, declined)
+
+    def _import(self, address: int) -> pa.RecordBatch:
         import pyarrow as pa
-        import pyarrow.compute as pc
 
-        from flowyarn.records.arrow import arrow_type
-        from flowyarn.records.sql_columns import converted
-
-        if type_info in _PLAIN:
-            return values
-        if values.null_count == len(values):
-            return pa.nulls(len(values), arrow_type(type_info))
-        if isinstance(type_info, RowTypeInfo):
-            fields = list(map(self._convert, values.flatten(), type_info.get_field_types()))
-            names = type_info.get_field_names()
-            return pa.StructArray.from_arrays(fields, names, mask=values.is_null())
-        if (element := element_type(type_info)) is not None:
-            elements = self._convert(values.values, element)
-            return pa.ListArray.from_arrays(values.offsets, elements, mask=values.is_null())
-        target = arrow_type(type_info)
-        if type_info in _FLOATS:
-            # The literal `-0` is the integer 0, but Arrow parses it as -0.0.
-            if pc.min(values.view(pa.int64())).as_py() == -(2**63):
-                raise _Declined
-            return values.cast(target)
-        separator, zone = _TIMESTAMP_PARTS[self._standard]
-        notation = _NOTATIONS[Types.BIG_DEC() if is_decimal(type_info) else type_info]
-        pattern = notation.replace("<separator>", separator).replace("<zone>", zone)
-        if pc.match_substring_regex(values, rf"\A(?:{pattern})\z").false_count:
-            raise _Declined
-        if type_info == Types.SQL_TIME():
-            timestamps = pc.binary_replace_slice(values, 0, 0, "1970-01-01 ")
-            return timestamps.cast(pa.timestamp("us")).cast(target)
-        if isinstance(type_info, TimestampTypeInfo):
-            return pc.utf8_slice_codeunits(pc.ascii_rtrim(values, "Z"), 0, 26).cast(target)
-        if type_info == Types.INSTANT():
-            seconds = pc.utf8_slice_codeunits(values, 0, 19).cast(pa.timestamp("s"))
-            nanos = pc.ascii_rpad(pc.utf8_slice_codeunits(values, 20, -1), 9, "0").cast(pa.int32())
-            parts = [seconds.view(pa.int64()).fill_null(0), nanos.fill_null(0)]
-            return pa.StructArray.from_arrays(parts, fields=list(target), mask=values.is_null())
-        return converted(values, target) if is_decimal(type_info) else values.cast(target)
+        # Unlike the capsule protocol, this method does not convert the schema for every batch.
+        return pa.RecordBatch._import_from_c(address, self._schema)
 
 
-def _quote_decimals(text: bytes, key: bytes) -> bytes:
-    """Turn the numbers after a key into strings, because Arrow does not retain their literals."""
-    pieces = re.split(key + rb" *(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?)", text)
-    pieces[1::2] = [b'%b"%b"' % (key, number) for number in pieces[1::2]]
-    return b"".join(pieces)
+def _integer(width: int) -> Node:
+    return Node("integer", width, maximum=2 ** (8 * width - 1) - 1)
 
 
-def _are_objects(messages: Sequence[bytes], text: bytes) -> bool:
-    """Return whether every message starts with `{` and ends with `}`.
+_BASIC: Final = {
+    BasicType.STRING: Node("string", 4),
+    BasicType.CHAR: Node("string", 4),
+    BasicType.BOOLEAN: Node("boolean", 1),
+    BasicType.BYTE: _integer(1),
+    BasicType.SHORT: _integer(2),
+    BasicType.INT: _integer(4),
+    BasicType.LONG: _integer(8),
+    BasicType.FLOAT: Node("floating", 4),
+    BasicType.DOUBLE: Node("floating", 8),
+    BasicType.BIG_INT: Node("big_integer", 4),
+    BasicType.BIG_DEC: Node("big_decimal", 4),
+}
+_INTERVAL_MAX_MS: Final = datetime.timedelta.max.days * 86_400_000 - 1
 
-    Such a message contains at least one object. If the row count equals the message count, each
-    message therefore contains exactly one object. `text` is the messages joined by newlines.
-    """
-    if text.count(b"\n") == len(messages) - 1:
-        ends_meet = text.count(b"}\n{") == len(messages) - 1
-        return ends_meet and text[:1] == b"{" and text[-1:] == b"}"
-    return all(message[:1] == b"{" and message[-1:] == b"}" for message in messages)
+
+def node_of(type_info: TypeInformation, standard: str | None) -> Node:
+    """Return the description of a type. See `Converters` for `standard`."""
+    if is_bytes(type_info):
+        return Node("binary", 4)
+    if isinstance(type_info, RowTypeInfo):
+        return _row(type_info, standard, len(type_info.get_field_names()))
+    if (element := element_type(type_info)) is not None:
+        return Node("array", 4, (node_of(element, standard),))
+    if isinstance(type_info, MapTypeInfo):
+        key = node_of(type_info._key_type_info, standard)
+        if key.children or key.kind == "big_decimal":  # the extension compares keys by their bytes
+            raise _UnsupportedTypeError
+        entry = Node("row", children=(key, node_of(type_info._value_type_info, standard)))
+        return Node("map", 4, (entry,))
+    if isinstance(type_info, DecimalTypeInfo):
+        return Node("decimal", 16, precision=type_info._precision, scale=type_info._scale)
+    if isinstance(type_info, BasicTypeInfo) and type_info._basic_type in _BASIC:
+        return _BASIC[type_info._basic_type]
+    if isinstance(type_info, TimeIntervalTypeInfo):
+        return Node("integer", 8, maximum=_INTERVAL_MAX_MS)
+    return _temporal(type_info, standard)
+
+
+def _row(type_info: RowTypeInfo, standard: str | None, count: int) -> Node:
+    """Return the description of the first `count` fields of a row type."""
+    names = type_info.get_field_names()[:count]
+    if not 0 < len(set(names)) == count:
+        raise _UnsupportedTypeError
+    fields = zip(names, type_info.get_field_types(), strict=False)
+    children = tuple(replace(node_of(field, standard), name=name) for name, field in fields)
+    return Node("row", children=children, field_count=count)
+
+
+def _temporal(type_info: TypeInformation, standard: str | None) -> Node:
+    local = type_info._time_type.name if isinstance(type_info, LocalTimeTypeInfo) else None
+    if local:
+        standard = None
+    if isinstance(type_info, DateTypeInfo) or local == "LOCAL_DATE":
+        return Node("date", 4)
+    if isinstance(type_info, TimeTypeInfo) or local == "LOCAL_TIME":
+        seconds = Notation.WHOLE_SECONDS if standard else Notation.NO_SECONDS
+        return Node("time", 8, notation=Notation.NO_ZONE | seconds)
+    if standard is None:
+        notation = Notation.SPACE | Notation.LETTER_T | Notation.NO_SECONDS
+        notation |= Notation.NO_ZONE | Notation.LETTER_Z | Notation.OFFSET
+    else:
+        notation = Notation.LETTER_Z if is_instant(type_info) else Notation.NO_ZONE
+        iso = Notation.LETTER_T | Notation.NO_SECONDS | Notation.LETTER_Z
+        notation |= Notation.SPACE if standard == "SQL" else iso
+    if isinstance(type_info, TimestampTypeInfo) or local:
+        return Node("timestamp", 8, notation=notation)
+    if is_instant(type_info):
+        return Node("instant", children=(_integer(8), _integer(4)), notation=notation)
+    raise _UnsupportedTypeError

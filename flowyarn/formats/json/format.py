@@ -20,7 +20,7 @@ from flowyarn.common.typeinfo import (
 )
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, InputError
-from flowyarn.formats.json.columnar import MESSAGES_MIN, JsonColumnParser
+from flowyarn.formats.json.columnar import ColumnParser
 from flowyarn.formats.json.decoder import (
     PARSE_ERRORS,
     Convert,
@@ -146,16 +146,14 @@ class JsonRowDeserializationSchema(DeserializationSchema):
         self._convert: Convert | None = None
         self._parser: JsonParser | None = None
         self._parse: Convert = json.loads
-        self._column_parser: JsonColumnParser | None = None
+        self._column_parser: ColumnParser | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         parsers = {"_parser": None, "_parse": json.loads, "_column_parser": None}
         return {**self.__dict__, "_convert": None, **parsers}
 
     def open(self) -> None:
-        self._convert = Converters(
-            self._fail_on_missing_field, self._ignore_parse_errors, self._timestamp_standard
-        ).create(self._type)
+        self._convert = self._converters().create(self._type)
         self._parser = JsonParser()
         self._parse = self._parser.parse
 
@@ -195,23 +193,26 @@ class JsonRowDeserializationSchema(DeserializationSchema):
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
         """Deserialize a batch of messages into Arrow columns, if possible.
 
-        Vectorized parsing supports strings, booleans, numbers other than BIG_INT, dates, times and
-        timestamps, and rows and arrays of these types. It is not used for small batches, with
-        `fail_on_missing_field`, or if a subclass overrides `deserialize`.
+        Vectorized parsing needs the compiled extension. It is not used if a subclass overrides
+        `deserialize`.
 
         Args:
             messages: The encoded JSON objects.
 
         Returns:
-            A batch with one row per message, or `None` if the messages must be deserialized one at
-            a time.
+            A batch as described by `DeserializationSchema.deserialize_columns`, or `None` if the
+            messages must be deserialized one at a time.
         """
-        is_default_method = type(self).deserialize is JsonRowDeserializationSchema.deserialize
-        if self._fail_on_missing_field or not is_default_method or len(messages) < MESSAGES_MIN:
+        if type(self).deserialize is not JsonRowDeserializationSchema.deserialize:
             return None
         if self._column_parser is None:
-            self._column_parser = JsonColumnParser(self._type, self._timestamp_standard)
-        return self._column_parser.parse(messages)
+            self._column_parser = ColumnParser(self._type, self._converters())
+        return self._column_parser.deserialize(self, messages)
+
+    def _converters(self) -> Converters:
+        return Converters(
+            self._fail_on_missing_field, self._ignore_parse_errors, self._timestamp_standard
+        )
 
     def get_produced_type(self) -> TypeInformation:
         return self._type

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from flowyarn.common.serialization import SerializationSchema
 from flowyarn.common.types import Row, RowKind
+from flowyarn.formats.json.columnar import RowKeys
 from flowyarn.records.data_types import DataTypes, RowField
 
 _INSERT: Final = (RowKind.INSERT,)
@@ -66,6 +67,10 @@ class EventLayout(ABC):
         }
 
     @abstractmethod
+    def row_keys(self) -> RowKeys:
+        """Return the location of the rows in a JSON event."""
+
+    @abstractmethod
     def written_rows(self, row: Row) -> tuple[Any, ...]:
         """Return the fields of a written event that precede the operation."""
 
@@ -80,6 +85,9 @@ class EventLayout(ABC):
 
 class _BeforeAndAfter(EventLayout):
     """Events with the complete previous row in `before` and the new row in `after`."""
+
+    def row_keys(self) -> RowKeys:
+        return RowKeys("after", "before", old_is_partial=False, has_arrays=False)
 
     def written_rows(self, row: Row) -> tuple[Any, ...]:
         return (row, None) if row.get_row_kind() in _RETRACTIONS else (None, row)
@@ -111,6 +119,10 @@ class _DataAndOld(EventLayout):
     """
 
     has_arrays: bool = False
+
+    def row_keys(self) -> RowKeys:
+        old = "old" if _UPDATE in self.operations.values() else None
+        return RowKeys("data", old, old_is_partial=True, has_arrays=self.has_arrays)
 
     def written_rows(self, row: Row) -> tuple[Any, ...]:
         return ([row] if self.has_arrays else row,)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
 from flowyarn.common.typeinfo import RowTypeInfo, Types
 from flowyarn.common.types import Row
 from flowyarn.errors import InputError, SqlError
+from flowyarn.formats.json.columnar import ColumnParser, Envelope
 from flowyarn.formats.json.decoder import (
     PARSE_ERRORS,
     MissingLiteralError,
@@ -50,6 +51,9 @@ from flowyarn.table.formats.text import (
     check_json_types,
     json_encoding,
 )
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 #: Field of a Canal message -> the option that filters by it.
 _FILTERS: Final = {"database": DATABASE_INCLUDE, "table": TABLE_INCLUDE}
@@ -179,13 +183,14 @@ class _ChangeDeserializer(DeserializationSchema):
         self._timestamp_standard = option_value(options, TIMESTAMP_STANDARD)
         self._filters = _filters(options)
         self._is_open = False
+        self._column_parser: ColumnParser | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         created_by_open = dict.fromkeys(("_parser", "_event", "_text", "_metadata_readers"))
-        return {**self.__dict__, **created_by_open, "_is_open": False}
+        return {**self.__dict__, **created_by_open, "_is_open": False, "_column_parser": None}
 
     def open(self) -> None:
-        converters = TreeConverters(False, self._ignores_errors, self._timestamp_standard)
+        converters = self._converters()
         self._parser = TreeParser(self._has_decimals)
         self._event = converters.create(self._event_type)
         self._text = converters.create(Types.STRING())
@@ -207,8 +212,25 @@ class _ChangeDeserializer(DeserializationSchema):
                 raise self._error(message, error) from error
         return rows
 
+    def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
+        if self._column_parser is None:
+            envelope = Envelope(
+                self._layout.operation_field,
+                self._layout.operations,
+                self._layout.row_keys(),
+                "payload" if self._has_schema else None,
+                self._filters,
+                [field.column() for field in self._metadata],
+                self._has_decimals,
+            )
+            self._column_parser = ColumnParser(self._produced_type, self._converters(), envelope)
+        return self._column_parser.deserialize(self, messages)
+
     def get_produced_type(self) -> RowTypeInfo:
         return self._produced_type
+
+    def _converters(self) -> TreeConverters:
+        return TreeConverters(False, self._ignores_errors, self._timestamp_standard)
 
     def _read(self, message: bytes, rows: list[Row]) -> None:
         """Append the changes to `rows`. As in Flink, the rows before an invalid row remain."""

@@ -20,12 +20,11 @@ from flowyarn.common.typeinfo import (
     Types,
     UtcTimestampTypeInfo,
     element_type,
-    is_instant,
 )
 from flowyarn.common.types import Row
-from flowyarn.formats.json.columnar import JsonColumnParser
 from flowyarn.formats.json.encoder import JsonEncoding
 from flowyarn.formats.json.format import JsonRowDeserializationSchema, JsonRowSerializationSchema
+from flowyarn.native.compiled import extension
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.conversion import is_bytes
 from flowyarn.records.data_types import DataTypes, RowField
@@ -34,66 +33,6 @@ from flowyarn.table.formats.text import Csv
 
 ROUNDS = 300
 PLAIN = {"write-bigdecimal-in-scientific-notation": "false"}
-
-NUMBER_TEXT = (
-    "0 -0 1 -128 128 32768 2147483648 9223372036854775807 9223372036854775808 -0.0 1.50 0.1 1e2 "
-    '1E+2 1e-7 1e-400 1e39 1e308 4.9e-324 0.30000000000000004 16777217 01 1. .5 +1 NaN "1" "-0" '
-    '"1.50" "0.0" "007.5" "1_0" 0.1234567890123456789012345 123456789012345678901234567890'
-)
-NUMBERS = NUMBER_TEXT.split()
-DATES = "2024-02-29 2023-02-29 2023-04-31 0000-01-01 0001-01-01 9999-12-31 1969-12-31 2024-2-3"
-TIMES = "00:00:00 23:59:59 24:00:00 12:00:60 12:30 12:30:00. 12:30:00.5 23:59:59.123456789"
-TIMESTAMPS = [
-    f'"{date}{separator}{time}{zone}"'
-    for date in DATES.split()
-    for separator in " T"
-    for time in TIMES.split()
-    for zone in ("", "Z", "+01:00")
-]
-ODD = ["true", '""', '"x"', "[]", "{}", "1", '"\\ud800"', "[null]", '{"a":1,"a":2}']
-#: JSON values for each type. The first value can be vectorized.
-LITERALS: dict[TypeInformation, list[str]] = {
-    Types.STRING(): ['"a"', '"ä😀"', r'"\u0000\n\"\\"', r'"\ud83d\ude00"', r'"\"b\":1"', "1.50"],
-    Types.BOOLEAN(): ["true", "false", '"true"'],
-    **dict.fromkeys([Types.BYTE(), Types.SHORT(), Types.INT(), Types.LONG()], NUMBERS),
-    **dict.fromkeys([Types.FLOAT(), Types.DOUBLE(), Types.BIG_DEC()], NUMBERS),
-    Types.SQL_DATE(): [f'"{date}"' for date in DATES.split()],
-    Types.SQL_TIME(): [f'"{time}"' for time in TIMES.split()],
-    Types.SQL_TIMESTAMP(): TIMESTAMPS,
-    Types.INSTANT(): TIMESTAMPS[1:],
-    UtcTimestampTypeInfo(): TIMESTAMPS[1:],
-    DecimalTypeInfo(5, 1): NUMBERS,
-}
-
-
-def exact(value: Any) -> Any:
-    """Return a form that distinguishes -0.0 from 0.0 and 1.50 from 1.5."""
-    return [exact(part) for part in value] if isinstance(value, Row | list) else repr(value)
-
-
-def assert_parsed_alike(type_info: RowTypeInfo, standard: str | None, texts: list[str]) -> bool:
-    """Compare both parsers, and return whether the vectorized parser accepted the messages."""
-    messages = [text.encode() for text in texts]
-    columns = JsonColumnParser(type_info, standard).parse(messages)
-    if columns is not None:
-        columns.validate(full=True)
-        schema = JsonRowDeserializationSchema(type_info, False, False, standard)
-        rows = RecordBatch.from_columns(columns, type_info).rows()
-        assert exact(rows) == exact(schema.deserialize_all(messages)), (type_info, texts)
-    return columns is not None
-
-
-@pytest.mark.slow(after=3)
-@pytest.mark.parametrize("field_type", LITERALS, ids=str)
-def test_json_columns_match_rows_for_each_literal(field_type: TypeInformation) -> None:
-    type_info = Types.ROW_NAMED(["a"], [field_type])
-    is_timestamp = field_type == Types.SQL_TIMESTAMP() or is_instant(field_type)
-    for standard in ("SQL", "ISO-8601", None) if is_timestamp else ("SQL", None):
-        accepted = [
-            assert_parsed_alike(type_info, standard, [f'{{"a": {literal}}}', "{}"])
-            for literal in LITERALS[field_type] + ODD
-        ]
-        assert any(accepted)
 
 
 def random_type(rng: random.Random, leaves: list[TypeInformation], depth: int) -> TypeInformation:
@@ -106,28 +45,6 @@ def random_type(rng: random.Random, leaves: list[TypeInformation], depth: int) -
 def random_row_type(rng: random.Random, leaves: list[TypeInformation], depth: int) -> RowTypeInfo:
     names = rng.sample(["a", "b", "c", "d", "e", "ä😀", ","], rng.randint(1, 3))
     return Types.ROW_NAMED(names, [random_type(rng, leaves, depth) for _ in names])
-
-
-def random_json(rng: random.Random, type_info: TypeInformation, is_root: bool = False) -> str:
-    if not is_root and (choice := rng.random()) < 0.25:
-        return rng.choice(ODD) if choice < 0.01 else "null"
-    if isinstance(type_info, RowTypeInfo):
-        fields = zip(type_info.get_field_names(), type_info.get_field_types(), strict=True)
-        members = [f'"{name}":{random_json(rng, part)}' for name, part in fields]
-        members.append(f'"unknown":{rng.choice(ODD)}')
-        return "{" + ",".join(rng.sample(members, len(members) - rng.randint(0, 1))) + "}"
-    if (element := element_type(type_info)) is not None:
-        return f"[{','.join([random_json(rng, element) for _ in range(rng.randint(0, 3))])}]"
-    return rng.choice(LITERALS[type_info]) if rng.random() < 0.05 else LITERALS[type_info][0]
-
-
-def test_json_columns_match_rows_for_nested_types() -> None:
-    rng, accepted = random.Random(0), 0
-    for _ in range(ROUNDS):
-        type_info = random_row_type(rng, list(LITERALS), 3)
-        texts = [random_json(rng, type_info, True) for _ in range(rng.randint(1, 6))]
-        accepted += assert_parsed_alike(type_info, "SQL", texts)
-    assert accepted > ROUNDS / 3
 
 
 FLOATS = [0.0, -0.0, 1.0, 0.1, 1e-3, 9.99e-4, 1e7, 9999999.0, 1e22, math.nan, math.inf, -math.inf]
@@ -182,7 +99,8 @@ def test_json_from_columns_matches_json_from_rows() -> None:
         assert schema.serialize_columns(columns[3:]) == list(map(schema.serialize, rows[3:]))
 
 
-@pytest.mark.parametrize("literal", ['"7.5"', "-0.50", "1.50e0"])
+@pytest.mark.skipif(not extension("json_columns"), reason="needs the compiled JSON parser")
+@pytest.mark.parametrize("literal", ['"7.5"', "-0.50", "1.50e0", '"007.5"', '"-00.5"'])
 def test_json_columns_write_parsed_decimals_like_rows(literal: str) -> None:
     type_info = Types.ROW_NAMED(["a"], [Types.BIG_DEC()])
     messages = [f'{{"a":{literal}}}'.encode()] * 130
@@ -192,13 +110,6 @@ def test_json_columns_write_parsed_decimals_like_rows(literal: str) -> None:
     columns = reader.deserialize_columns(messages)
     assert columns is not None
     assert writer.serialize_columns(columns) == expected
-
-
-@pytest.mark.parametrize("literal", ['"007.5"', '"-00.5"'])
-def test_json_decimals_with_leading_zeros_are_parsed_as_rows(literal: str) -> None:
-    type_info = Types.ROW_NAMED(["a"], [Types.BIG_DEC()])
-    reader = JsonRowDeserializationSchema(type_info, False, False, None)
-    assert reader.deserialize_columns([f'{{"a":{literal}}}'.encode()] * 130) is None
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,1 @@
+"""The fuzzer of the compiled code that reads untrusted bytes. See `scripts/fuzz`."""

@@ -1,0 +1,91 @@
+"""Builds of extensions with sanitizers, and the processes that run cases on them."""
+
+from __future__ import annotations
+
+import importlib
+import itertools
+import os
+import random
+import subprocess
+import sys
+import sysconfig
+import time
+from pathlib import Path
+from typing import Final
+
+from tests.fuzz.targets import TARGETS
+
+ROOT: Final = Path(__file__).parents[2]
+SOURCES: Final = ROOT / "flowyarn" / "native"
+
+# Without optimization, the build is several times as fast, and no access is optimized away.
+_FLAGS: Final = (
+    *("-shared", "-fPIC", "-O0", "-g1"),
+    *("-fsanitize=address,undefined,float-cast-overflow", "-fno-sanitize-recover=all"),
+)
+_SEED_FILE: Final = "seed"
+
+
+def build(source: Path, directory: Path) -> None:
+    """Compile a Cython module of `flowyarn.native` into `directory`."""
+    translated = directory / f"{source.stem}.c"
+    module = f"flowyarn.native.{source.stem}"
+    cython = [sys.executable, "-m", "cython", "--module-name", module, "-I", str(SOURCES)]
+    subprocess.run([*cython, "-o", translated, source], check=True)
+    includes = [f"-I{sysconfig.get_path('include')}", f"-I{SOURCES}"]
+    library = directory / f"{source.stem}{sysconfig.get_config_var('EXT_SUFFIX')}"
+    subprocess.run(["gcc", *_FLAGS, *includes, translated, "-o", library], check=True)
+
+
+def run(name: str, directory: Path, seed: int, cases: int | None, seconds: float) -> int | None:
+    """Run the cases of a target from `seed` on, and return the seed of a case that fails."""
+    # Python itself has no sanitizer, so the runtime must be loaded first. The runtime intercepts
+    # the C++ exceptions of Arrow, for which it needs the C++ library at startup.
+    libraries = [
+        subprocess.check_output(["gcc", f"-print-file-name={library}"], text=True).strip()
+        for library in ("libasan.so", "libstdc++.so.6")
+    ]
+    environment = {
+        **os.environ,
+        "LD_PRELOAD": " ".join(libraries),
+        "ASAN_OPTIONS": "detect_leaks=0:allocator_may_return_null=1:malloc_context_size=2",
+        "UBSAN_OPTIONS": "print_stacktrace=1",
+        # The sanitizer knows only the bounds of blocks that come from malloc.
+        "PYTHONMALLOC": "malloc",
+        "ARROW_DEFAULT_MEMORY_POOL": "system",
+        "PYTHONHASHSEED": "0",
+    }
+    (directory / _SEED_FILE).write_text(str(seed))
+    arguments = map(str, (name, directory, seed, cases or 0, seconds))
+    command = [sys.executable, "-m", __name__, *arguments]
+    if subprocess.run(command, env=environment, cwd=ROOT, check=False).returncode == 0:
+        return None
+    return int((directory / _SEED_FILE).read_text())
+
+
+def _run_cases(name: str, directory: Path, first_seed: int, cases: int, seconds: float) -> None:
+    from flowyarn import native
+    from flowyarn.native.compiled import extension
+
+    target = TARGETS[name]
+    native.__path__.insert(0, str(directory))
+    module = extension(target.extension)
+    assert module is not None, f"cannot load {target.extension}"
+    assert Path(str(module.__file__)).parent == directory, f"{module} was loaded too early"
+    module_name, function_name = target.check.split(":")
+    check = getattr(importlib.import_module(module_name), function_name)
+    deadline = time.monotonic() + seconds
+    with (directory / _SEED_FILE).open("wb", buffering=0) as seed_file:
+        for count in itertools.count(1):
+            seed = first_seed + count - 1
+            os.pwrite(seed_file.fileno(), b"%20d" % seed, 0)  # a sanitizer ends the process at once
+            check(random.Random(seed))
+            if count == cases or (not cases and time.monotonic() > deadline):
+                print(f"{name}: {count} cases passed, from seed {first_seed}")
+                return
+
+
+if __name__ == "__main__":
+    _run_cases(
+        sys.argv[1], Path(sys.argv[2]), int(sys.argv[3]), int(sys.argv[4]), float(sys.argv[5])
+    )

@@ -3,7 +3,7 @@
 # Jobs can import the packages in this image. To add more, use `FROM flowyarn:VERSION` and
 # `pip install`. The Python version (3.11, 3.12, ...) must match the clients that submit jobs.
 ARG PYTHON=3.11
-# The full image has the C compiler that flowyarn's optional extension needs.
+# The full image has the C compiler that flowyarn's optional extensions need.
 FROM python:${PYTHON} AS build
 COPY . /source
 RUN pip install --no-cache-dir --prefix=/installed "/source[kafka,kubernetes]"

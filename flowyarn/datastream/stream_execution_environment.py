@@ -22,6 +22,7 @@ from flowyarn.datastream.transformations import (
     walk,
 )
 from flowyarn.errors import ConfigurationError, FlowyarnError, ProgramError
+from flowyarn.native.compiled import warn_if_missing
 from flowyarn.system.uncaught import install_excepthook
 from flowyarn.util.java_names import JavaNames
 
@@ -247,6 +248,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
                     "The job has no sink, such as print() or sink_to(); the output of its last "
                     "operators is discarded"
                 )
+            warn_if_missing()
             # As in Flink, clear the transformations even if the submission fails, so that the next
             # `execute()` starts with an empty job.
             self._transformations.clear()

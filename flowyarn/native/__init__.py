@@ -1,1 +1,1 @@
-"""The optional compiled extension and its loader."""
+"""The optional compiled extensions and their loader."""

@@ -10,18 +10,22 @@ from __future__ import annotations
 import functools
 import importlib
 import os
+from importlib.machinery import EXTENSION_SUFFIXES
 from typing import TYPE_CHECKING, Final
 
+from flowyarn.system.standard_streams import print_to_stderr
+
 if TYPE_CHECKING:
-    import logging
+    from collections.abc import Callable
     from types import ModuleType
 
-#: The environment variable that, if set, disables the compiled extension.
+#: The environment variable that, if set, disables the compiled extensions.
 PYTHON_ONLY: Final = "FLOW_PYTHON_ONLY"
 
 kernel: ModuleType | None = None
 #: The reason why the compiled extension is unavailable, if `kernel` is None.
 missing = f"{PYTHON_ONLY} is set"
+_is_checked = False
 
 if not os.environ.get(PYTHON_ONLY):
     try:
@@ -44,12 +48,34 @@ def extension(name: str) -> ModuleType | None:
         return None
 
 
-@functools.cache
-def warn_if_missing(logger: logging.Logger) -> None:
-    """Log a warning if the compiled extension is missing, once per process that runs jobs."""
-    if kernel is None:
-        logger.warning(
-            "The compiled extension of flowyarn is not available (%s); processing Rows and "
-            "copying records uses up to three times as much CPU",
-            missing,
+def missing_extensions() -> list[str]:
+    """Return the names of the extensions that are unavailable, without importing any."""
+    # Every extension has a stub, and a wheel contains the stubs even if nothing was compiled.
+    files = os.listdir(os.path.dirname(__file__))
+    return [
+        name
+        for name in sorted(file.removesuffix(".pyi") for file in files if file.endswith(".pyi"))
+        if kernel is None or not any(name + suffix in files for suffix in EXTENSION_SUFFIXES)
+    ]
+
+
+def warn_if_missing(warn: Callable[[str], object] | None = None) -> None:
+    """Report missing extensions once per process, unless they are disabled on purpose.
+
+    Args:
+        warn: Receives the message. By default, the message is printed to standard error.
+    """
+    global _is_checked
+    if _is_checked or os.environ.get(PYTHON_ONLY):
+        return
+    _is_checked = True
+    if names := missing_extensions():
+        message = (
+            f"flowyarn cannot load its C extensions ({', '.join(names)}), so jobs may use several "
+            "times as much CPU; install a C compiler and Python's headers and reinstall flowyarn, "
+            f"or set {PYTHON_ONLY}=1 to run without the extensions"
         )
+        if warn is None:
+            print_to_stderr(f"warning: {message}")
+        else:
+            warn(message)

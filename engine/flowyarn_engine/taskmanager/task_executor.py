@@ -117,7 +117,7 @@ class TaskExecutor:
         Raises:
             ClusterError: If the JobManager rejects the registration or cannot be reached in time.
         """
-        warn_if_missing(logger)
+        warn_if_missing(logger.warning)
         if self._settings.memory_bytes is not None:
             self._spawn(self._watch_memory(self._settings.memory_bytes))
         self._spawn(self._watch_gil())

@@ -50,6 +50,7 @@ from flowyarn.hadoop.application_directory import (
 from flowyarn.hadoop.hdfs import RETRY_TIMEOUT_VARIABLE
 from flowyarn.hadoop.security.kerberos import principal
 from flowyarn.hadoop.security.tokens import RENEWED_VARIABLE, Credentials, write_private
+from flowyarn.native.compiled import warn_if_missing
 from flowyarn.system.c_locale import jvm_locale_variables
 from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn_engine.entrypoint.yarn import supervisor
@@ -132,6 +133,7 @@ class YarnClusterDescriptor:
             NoResourceError: If the cluster does not start in time.
             ClusterError: If YARN or HDFS rejects a request, or the JobManager exits.
         """
+        warn_if_missing(self._line.warn)  # the containers run the client's installation
         with tempfile.TemporaryDirectory(prefix="flowyarn-yarn-") as directory:
             shipped = shipped_files(self._configuration, Path(directory))
             self._line.print_line("preparing the environment")

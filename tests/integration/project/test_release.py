@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tarfile
 import zipfile
+from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
 import pytest
@@ -52,10 +53,16 @@ def test_sdist_and_wheel_are_complete(released: Path) -> None:
         assert metadata is not None
         description = Metadata.from_email(metadata.read(), validate=True)  # as a package index does
     assert description.description_content_type == "text/markdown"
-    assert {"flowyarn/native/kernel.pyx", "conf/flow-conf.yaml", "LICENSE"} <= in_sources
+    assert {"conf/flow-conf.yaml", "LICENSE"} <= in_sources
+    native = HOME / "flowyarn/native"
+    native_sources = [*native.glob("*.p[xy][xdi]"), *native.glob("*.h")]
+    assert {str(path.relative_to(HOME)) for path in native_sources} <= in_sources
     with zipfile.ZipFile(wheel) as archive:
         names = set(archive.namelist())
     assert {"flowyarn/py.typed", "flowyarn_engine/rest/static/index.html"} <= names
+    for source in native.glob("*.pyx"):
+        extension = f"flowyarn/native/{source.stem}"
+        assert {f"{extension}.pyi", extension + EXTENSION_SUFFIXES[0]} <= names
     assert any(name.endswith("share/flowyarn/conf/flow-conf.yaml") for name in names)
     packages = {
         name.partition("/")[0] for name in names if not re.search(r"\.(dist-info|data)/", name)

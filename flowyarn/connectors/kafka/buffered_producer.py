@@ -5,14 +5,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from itertools import islice, repeat
-from typing import Any, Final, TypeVar
+from itertools import repeat
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 
-from flowyarn.connectors.kafka.client import Connection, make_client, request
+from flowyarn.connectors.kafka.client import Connection, make_client, make_compiled_client, request
 from flowyarn.connectors.kafka.record_serialization import Messages
 from flowyarn.errors import InputError, OutputError
+
+if TYPE_CHECKING:
+    from flowyarn.native.kafka_client import Sender
 
 T = TypeVar("T")
 
@@ -105,7 +108,10 @@ class BufferedProducer:
         config = {**_DEFAULTS, **timeout, **idempotent, **settings, **_LIMITS}
         config |= {"delivery.report.only.error": True}
         config |= {"on_delivery": self._reports.delivered, "error_cb": self._reports.on_error}
-        self._producer = make_client(Producer, config)
+        self._sender: Sender | None = make_compiled_client("Sender", Producer, config)
+        self._producer: Producer = (
+            make_client(Producer, config) if self._sender is None else self._sender.client
+        )
 
     def connect(self, topic: str | None) -> None:
         """Check that the brokers are reachable and that `topic` exists, unless it is `None`.
@@ -170,17 +176,6 @@ class BufferedProducer:
         topic, values = messages.topic, messages.values
         self.topics.add(topic)
         self.sent += len(values)
-        # Positional arguments take a third of the time of keyword arguments. `produce_batch` is no
-        # faster, and supports neither timestamps nor headers.
-        timestamps, headers = messages.timestamps, messages.headers
-        parts: list[Any] = [values, messages.keys, partitions, None, None, timestamps, headers]
-        while parts[-1] is None:  # omit trailing defaults, since each argument costs time
-            parts.pop()
-        columns = [
-            repeat(default) if part is None else part
-            for part, default in zip(parts, _PRODUCE_DEFAULTS, strict=False)
-        ]
-        calls = map(self._producer.produce, repeat(topic), *columns)
         total = 0
         for start in range(0, len(values), _CHUNK):
             chunk = values[start : start + _CHUNK]
@@ -188,15 +183,35 @@ class BufferedProducer:
             size = sum(map(len, filter(None, chunk)))
             self._wait_for_room(len(chunk), size)
             total += size
-            try:
-                deque(islice(calls, len(chunk)), maxlen=0)
-            except KafkaException as error:
-                raise to_output_error(error.args[0], topic) from error
+            self._produce(messages, partitions, start, start + len(chunk))
         self._sent_since_poll += len(values)
         # One `poll` costs as much as sending many messages, so do not poll for every batch.
         if self._sent_since_poll >= _CHUNK:
             self.poll()
         return total
+
+    def _produce(
+        self, messages: Messages, partitions: Sequence[int] | None, start: int, end: int
+    ) -> None:
+        """Pass the messages from index `start` up to index `end` to the client."""
+        topic, _, values, keys, timestamps, headers = messages
+        if self._sender is not None and headers is None:
+            start = self._sender.send(topic, values, keys, partitions, timestamps, start, end)
+            if start == end:
+                return
+        # Positional arguments take a third of the time of keyword arguments. `produce_batch` is no
+        # faster, and supports neither timestamps nor headers.
+        parts: list[Any] = [values, keys, partitions, None, None, timestamps, headers]
+        while parts[-1] is None:  # omit trailing defaults, since each argument costs time
+            parts.pop()
+        columns = [
+            repeat(default) if part is None else part[start:end]
+            for part, default in zip(parts, _PRODUCE_DEFAULTS, strict=False)
+        ]
+        try:
+            deque(map(self._producer.produce, repeat(topic), *columns), maxlen=0)
+        except KafkaException as error:
+            raise to_output_error(error.args[0], topic) from error
 
     def _wait_for_room(self, count: int, size: int) -> None:
         """Wait for and reserve buffer space for `count` messages totaling `size` bytes."""
@@ -230,8 +245,12 @@ class BufferedProducer:
 
     def check(self) -> None:
         """Raise the first reported error, if any."""
-        if self._reports.failure is not None:
-            raise to_output_error(*self._reports.failure)
+        failure = None
+        if self._sender is not None and (undelivered := self._sender.failure()) is not None:
+            failure = KafkaError(undelivered[0]), undelivered[1]
+            self._producer.poll(0)  # a fatal error, which purges the messages, names the cause
+        if failure := self._reports.failure or failure:
+            raise to_output_error(*failure)
 
     def flush(self) -> None:
         """Block until the brokers have acknowledged all messages.

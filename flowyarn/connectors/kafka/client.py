@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from flowyarn.connectors.kafka.kerberos import LOGIN_HINT, RelayProcess, relay_for, uses_kerberos
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
+from flowyarn.native.compiled import extension
 from flowyarn.system.dead_connections import detect_dead_connections
 from flowyarn.system.extras import install_hint
 from flowyarn.system.thread_stacks import shrink_native_stacks
@@ -30,6 +31,8 @@ LOG_INTERVAL_S: Final = 30.0
 
 #: By default, librdkafka waits up to 10 s between connection attempts.
 CONNECTING: Final = {"reconnect.backoff.max.ms": "1000"}
+
+_PLUGINS: Final = "plugin.library.paths"
 
 T = TypeVar("T")
 
@@ -78,6 +81,29 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
         if "No such configuration property" in text:
             hint = "correct the name of the property, or remove the property"
         raise ConfigurationError(f"invalid Kafka client properties: {text}", hint=hint) from error
+
+
+def make_compiled_client(
+    wrapper: str, kind: type, properties: Mapping[str, Any], *arguments: Any
+) -> Any:
+    """Create a client inside a class of `native/kafka_client.pyx`, or return None if that fails.
+
+    Args:
+        wrapper: The name of the class.
+        arguments: The further arguments of the class.
+    """
+    from confluent_kafka import cimpl
+
+    compiled = None if _PLUGINS in properties else extension("kafka_client")
+    if compiled is None or not compiled.link(cimpl.__file__):
+        return None
+    create = partial(make_client, kind, {**properties, _PLUGINS: compiled.__file__})
+    try:
+        return getattr(compiled, wrapper)(create, *arguments)
+    except (ConfigurationError, LookupError) as error:
+        # librdkafka may be built without plugins. `make_client` raises any other error again.
+        logger.info("Cannot use the compiled extension for Kafka: %s", error)
+        return None
 
 
 def _report_with_cause(

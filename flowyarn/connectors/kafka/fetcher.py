@@ -19,14 +19,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.kafka.client import Connection, make_client
-from flowyarn.connectors.kafka.fetched import Fetch, Parts, fetch_of
+from flowyarn.connectors.kafka.client import Connection
+from flowyarn.connectors.kafka.fetched import Fetch, Parts
 from flowyarn.connectors.kafka.offsets import KafkaTopicPartition
 from flowyarn.connectors.kafka.partitions import Cluster
+from flowyarn.connectors.kafka.prefetched import open_consumer
 from flowyarn.errors import FlowyarnError
 
 if TYPE_CHECKING:
-    from confluent_kafka import Consumer, KafkaError, Message, TopicPartition
+    from confluent_kafka import KafkaError, TopicPartition
 
 logger = logging.getLogger(__name__)
 
@@ -90,18 +91,14 @@ class Fetcher(threading.Thread):
     """
 
     def __init__(self, settings: ReaderSettings, parts: Parts, wake: Callable[[], None]) -> None:
-        from confluent_kafka import Consumer
-
         super().__init__(name="kafka-fetcher", daemon=True)
-        self._parts = parts
         self._wake = wake
         self._commit_interval_ms = settings.commit_interval_ms
         self._count = settings.fetched_messages
         self._properties = settings.properties
         self._connection = Connection(settings.properties)
         self._has_group = "group.id" in settings.properties
-        self._consumer: Consumer = make_client(
-            Consumer,
+        self._prefetched = open_consumer(
             {
                 "group.id": _NO_GROUP,
                 **_DEFAULTS,
@@ -112,7 +109,9 @@ class Fetcher(threading.Thread):
                 # Only this event reports that the end was reached.
                 "enable.partition.eof": True,
             },
+            parts,
         )
+        self._consumer = self._prefetched.consumer
         self.committed: dict[tuple[str, int], int] = {}
         self.ends: dict[tuple[str, int], int] = {}
         self.commits_succeeded = self.commits_failed = 0
@@ -121,7 +120,6 @@ class Fetcher(threading.Thread):
         #: task thread may use the consumer.
         self._waits = False
         self._begin_to_wait = threading.Semaphore(0)
-        self._awaited: Message | None = None
         self._error: BaseException | None = None
         self._stopped = False
 
@@ -138,16 +136,15 @@ class Fetcher(threading.Thread):
             self._wake()
         finally:
             self._run_commands()
-            self._consumer.close()  # also sends offsets that are still to be committed
+            self._prefetched.close()
 
     def _wait(self) -> None:
         """Wait for one message, running queued commands in the meantime."""
         woken_s = time.monotonic()
         while not self._stopped:
-            message = self._consumer.poll(FETCH_TIMEOUT_S)
+            has_message = self._prefetched.wait(FETCH_TIMEOUT_S)
             self._run_commands()
-            if message is not None:
-                self._awaited = message
+            if has_message:
                 self._waits = False
                 self._wake()
                 return
@@ -168,22 +165,11 @@ class Fetcher(threading.Thread):
         if self._waits:
             return None
         self._run_commands()
-        max_messages = min(max_messages, self._count)
-        awaited, self._awaited = self._awaited, None
-        if awaited is not None:
-            return fetch_of([awaited, *self._take(max_messages - 1)], self._parts)
-        messages = self._take(max_messages)
-        if not messages:
+        fetch = self._prefetched.take(min(max_messages, self._count))
+        if fetch is None:
             self._waits = True
             self._begin_to_wait.release()
-            return None
-        return fetch_of(messages, self._parts)
-
-    def _take(self, max_messages: int) -> list[Message]:
-        """Return prefetched messages only. With a timeout, the client would wait for a full
-        batch.
-        """
-        return self._consumer.consume(max_messages, 0) if max_messages else []
+        return fetch
 
     def _submit_command(self, command: Callable[[], Any]) -> None:
         self._commands.append(command)
@@ -198,7 +184,12 @@ class Fetcher(threading.Thread):
     def assign(self, partitions: Sequence[tuple[str, int, int]]) -> None:
         """Start fetching additional partitions, each specified as (topic, partition, offset)."""
         native_partitions = _native(partitions)
-        self._submit_command(lambda: self._consumer.incremental_assign(native_partitions))
+        self._submit_command(lambda: self._assign(native_partitions))
+
+    def _assign(self, partitions: list[TopicPartition]) -> None:
+        for partition in partitions:
+            self._prefetched.attach(partition.topic, partition.partition)
+        self._consumer.incremental_assign(partitions)
 
     def unassign(self, partition: tuple[str, int]) -> None:
         """Stop fetching a partition."""

@@ -101,3 +101,16 @@ def test_empty_and_inactive_splits_are_ignored_after_idle_timeout(each_record: b
         source.read(0, time_ms)
         source.wait()
     assert source.watermark == 1300, "only the first split is still active"
+
+
+@pytest.mark.parametrize("each_record", [False, True])
+def test_batch_of_several_splits_advances_each_split_separately(each_record: bool) -> None:
+    source = Source(3, each_record=each_record)
+    source.read(2, 100)
+    batch = source.splits.stamp_all([("0", 2), ("1", 1)], RecordBatch.from_rows([50, 60, 20]))
+    assert (batch.rows(), batch.watermarks) == ([50, 60, 20], ())
+    source.wait()
+    assert source.watermark == 20
+    source.read(1, 90)
+    source.wait()
+    assert source.watermark == 60

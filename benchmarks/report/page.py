@@ -183,7 +183,8 @@ def _production_overview(section: Section) -> str:
             for load, metric in _PRODUCTION_COLUMNS.values()
         ]
         rows.append([job, system, *cells])
-    backlog = section.ratios(FLINK, "cpu").values()
+    cpu_ratios = section.ratios(FLINK, "cpu")
+    backlog = [ratio for case, ratio in cpu_ratios.items() if case.endswith(", backlog")]
     steady = [ratio for case, ratio in section.ratios(FLINK, "cores").items() if "1,000" in case]
     text = (
         f"flowyarn needs {_range(backlog)} times Flink's CPU on a backlog, and {_range(steady)} "

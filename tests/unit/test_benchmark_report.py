@@ -20,6 +20,7 @@ from benchmarks.results import (
     check_publishable,
     failures,
 )
+from benchmarks.suites import production
 
 _ROOT = Path(__file__).parents[2]
 _METRICS = ("cpu", "wall", "time", "p50", "p99", "cores")
@@ -169,3 +170,32 @@ def test_regression_is_the_median_of_paired_ratios(
     section = _regression(current, baseline)
     assert bool(failures({"regression": section})) == has_regressed
     assert ("These jobs need at least" in page.tables("regression", section)) == has_regressed
+
+
+@pytest.mark.parametrize(
+    ("case", "metric", "value"),
+    [
+        ("SQL on JSON, backlog", "cpu", 6.1),
+        ("Python functions, backlog", "cpu", 27),
+        ("SQL on JSON, backlog at parallelism 8", "cpu", 5.3),
+        ("SQL on JSON, 1,000 records/s", "cores", 0.21),
+        ("SQL on JSON, 1,000 records/s", "p99", 250),
+    ],
+)
+def test_production_suite_reports_a_missed_target(case: str, metric: str, value: float) -> None:
+    section = _section(
+        Series("SQL on JSON, backlog", "flowyarn", {"cpu": [5.9]}),
+        Series("SQL on JSON, backlog", "Flink", {"cpu": [10]}),
+        Series("Python functions, backlog", "flowyarn", {"cpu": [25]}),
+        Series("Python functions, backlog", "Flink", {"cpu": [10]}),
+        Series("SQL on JSON, backlog at parallelism 2", "flowyarn", {"cpu": [4]}),
+        Series("SQL on JSON, backlog at parallelism 8", "flowyarn", {"cpu": [5.1]}),
+        Series("SQL on JSON, 1,000 records/s", "flowyarn", {"cores": [0.2], "p99": [249]}),
+        Series("SQL on JSON, 1,000 records/s", "Flink", {"cores": [0.2], "p99": [900]}),
+    )
+    assert not list(production.missed_targets(section))
+    series = section.find(case, "flowyarn")
+    assert series
+    series.values[metric] = [value]
+    [problem] = production.missed_targets(section)
+    assert problem.startswith(case)

@@ -7,7 +7,7 @@ import tempfile
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from string import Template
 
 from confluent_kafka import Producer
@@ -24,6 +24,7 @@ from benchmarks.results import (
     PYFLINK,
     WRONG,
     BenchmarkError,
+    Section,
     Series,
 )
 
@@ -41,6 +42,14 @@ _GRACE_S = 5
 _BACKLOG_RATE, _TINY_BACKLOG = 10_000, 1_000
 #: The defaults of the Java client send small batches, which would put Flink at a disadvantage.
 _PRODUCER = {"linger.ms": "5", "batch.size": "262144"}
+#: Flink's default of one hour exceeds the limit of the brokers.
+_TRANSACTIONS = {"transaction.timeout.ms": "900000"}
+_COMPRESSION = {"compression.type": "lz4"}
+_PARALLELISMS = (2, 8, 16)
+
+_MAX_P99_MS = 250
+#: The maximum CPU time at parallelism 8, relative to parallelism 2.
+_MAX_SCALED_RATIO = 1.3
 
 
 @dataclass(frozen=True)
@@ -51,6 +60,9 @@ class _Job:
         script: The SQL file in jobs/. None stands for spending.py.
         warm_up_s: The time for which a steady rate is applied before the first round.
         flink_options: Tuning for Flink only.
+        max_ratio: The target for the CPU time on a backlog, relative to Flink.
+        variant: The end of the case names of a variant, which is measured only on a backlog.
+        is_secure: Whether the job uses TLS and a password, and all messages are compressed.
     """
 
     name: str
@@ -60,15 +72,27 @@ class _Job:
     systems: tuple[str, ...] = (FLOWYARN, FLINK)
     warm_up_s: int = 15
     flink_options: Mapping[str, str] = field(default_factory=dict)
+    max_ratio: float = 0.6
+    variant: str = ""
+    parallelisms: tuple[int, ...] = (contenders.PARALLELISM,)
+    is_exactly_once: bool = False
+    is_secure: bool = False
+
+    def backlog_case(self, parallelism: int = contenders.PARALLELISM) -> str:
+        return f"{self.name}, backlog {self.variant.format(parallelism)}".rstrip()
+
+    def steady_case(self, rate: int) -> str:
+        return f"{self.name}, {rate:,} records/s"
 
 
-_JOBS = {
+_JOBS: dict[str, _Job] = {
     # The first timers fire after 32 seconds, and the state grows until then.
     "functions": _Job(
         "Python functions",
         inputs.SpendingInput,
         systems=(FLOWYARN, FLINK, PYFLINK, BYTEWAX),
         warm_up_s=33,
+        max_ratio=2.6,  # 0.6 of version 0.1.0, which needed 4.3 times Flink's CPU time
     ),
     "json": _Job("SQL on JSON", inputs.RevenueInput, "revenue.sql"),
     "avro": _Job("SQL on Avro", inputs.AvroRevenueInput, "revenue.sql", "avro"),
@@ -84,6 +108,17 @@ _JOBS = {
         },
     ),
 }
+_MAIN_CASES = tuple(_JOBS)
+for _case in _MAIN_CASES:
+    _JOBS[f"{_case}-parallelism"] = replace(
+        _JOBS[_case], variant="at parallelism {}", parallelisms=_PARALLELISMS, systems=(FLOWYARN,)
+    )
+for _case in ("functions", "json"):
+    _compared = replace(_JOBS[_case], systems=(FLOWYARN, FLINK))
+    _JOBS[f"{_case}-exactly-once"] = replace(
+        _compared, variant="with exactly-once output", is_exactly_once=True
+    )
+    _JOBS[f"{_case}-tls"] = replace(_compared, variant="with TLS and LZ4", is_secure=True)
 
 
 def run(options: Options) -> Iterator[Series]:
@@ -98,6 +133,30 @@ def run(options: Options) -> Iterator[Series]:
             trial = _Trial(job, broker, options)
             running = {name: stack.enter_context(closing(_start(name, job))) for name in names}
             yield from trial.measure(running)
+
+
+def missed_targets(section: Section) -> Iterator[str]:
+    """Yield each measured job that needs too much CPU or whose latency is too high."""
+    cpu_ratios, core_ratios = section.ratios(FLINK, "cpu"), section.ratios(FLINK, "cores")
+
+    def median(case: str, metric: str) -> float:
+        series = section.find(case, FLOWYARN)
+        return (series and series.median(metric)) or 0
+
+    for name in _MAIN_CASES:
+        job, scaled = _JOBS[name], _JOBS[f"{name}-parallelism"]
+        if (ratio := cpu_ratios.get(case := job.backlog_case(), 0)) > job.max_ratio:
+            yield f"{case} needs {ratio:.2f} times Flink's CPU (max {job.max_ratio})"
+        if (ratio := core_ratios.get(case := job.steady_case(min(RATES)), 0)) > 1:
+            yield f"{case} needs {ratio:.2f} times Flink's CPU (max 1)"
+        for case in map(job.steady_case, RATES):
+            if (series := section.find(case, FLOWYARN)) and series.error == OVERLOADED:
+                yield f"{case}: flowyarn {OVERLOADED}"
+            elif (p99_ms := median(case, "p99")) >= _MAX_P99_MS:
+                yield f"{case} has a p99 latency of {p99_ms:.0f} ms (max {_MAX_P99_MS})"
+        base_us, case = median(scaled.backlog_case(2), "cpu"), scaled.backlog_case(8)
+        if base_us and (ratio := median(case, "cpu") / base_us) > _MAX_SCALED_RATIO:
+            yield f"{case} needs {ratio:.2f} times the CPU of 2 slots (max {_MAX_SCALED_RATIO})"
 
 
 def _start(system: str, job: _Job) -> Contender:
@@ -118,12 +177,34 @@ def _recording_errors(series: Series) -> Iterator[None]:
         series.error = str(error)
 
 
+def _security(broker: KafkaServer) -> dict[str, str]:
+    """Return the Java client's properties for the listener with TLS, which flowyarn translates."""
+    secure = broker.secure
+    module = "org.apache.kafka.common.security.scram.ScramLoginModule"
+    login = f'username="{secure["sasl.username"]}" password="{secure["sasl.password"]}"'
+    return {
+        "security.protocol": secure["security.protocol"],
+        "sasl.mechanism": secure["sasl.mechanism"],
+        "sasl.jaas.config": f"{module} required {login};",
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": secure["ssl.ca.location"],
+    }
+
+
 class _Trial:
     """The measurements of one job."""
 
     def __init__(self, job: _Job, broker: KafkaServer, options: Options) -> None:
         self._job, self._broker, self._options = job, broker, options
-        settings = {"linger.ms": 5, "enable.idempotence": True, "log_level": 0}
+        self._partitions = max(inputs.BACKLOG_PARTITIONS, *job.parallelisms)
+        self._servers = broker.secure["bootstrap.servers"] if job.is_secure else broker.address
+        self._consumer_properties = _security(broker) if job.is_secure else {}
+        compression = _COMPRESSION if job.is_secure else {}
+        transactions = _TRANSACTIONS if job.is_exactly_once else {}
+        self._producer_properties = (
+            _PRODUCER | self._consumer_properties | compression | transactions
+        )
+        settings = {"linger.ms": 5, "enable.idempotence": True, "log_level": 0, **compression}
         self._producer = Producer({"bootstrap.servers": broker.address, **settings})
         self._customers = self._backlog_topic(inputs.customer_snapshot())
 
@@ -132,11 +213,11 @@ class _Trial:
         self._warm_up(running)
         # The steady rates are first, because a JVM keeps the memory that a backlog needed.
         steady = []
-        for rate in RATES:
+        for rate in () if self._job.variant else RATES:
             duration_s = self._warm_up_s + self._options.rounds * _ROUND_S
             source = self._job.create_input(rate * duration_s, rate)
             for name, contender in running.items():
-                steady.append(Series(f"{self._job.name}, {rate:,} records/s", name))
+                steady.append(Series(self._job.steady_case(rate), name))
                 with _recording_errors(steady[-1]):
                     self._measure_steady(contender, source, rate, steady[-1])
         yield from self._measure_backlog(running)
@@ -162,14 +243,20 @@ class _Trial:
 
     def _measure_backlog(self, running: Mapping[str, Contender]) -> Iterable[Series]:
         """Measure the CPU microseconds per record, with the systems taking turns."""
-        case = f"{self._job.name}, backlog"
-        results = [Series(case, name, {"cpu": []}, self._backlog_size(name)) for name in running]
+        parallelisms = {self._job.backlog_case(count): count for count in self._job.parallelisms}
+        results = [
+            Series(case, name, {"cpu": []}, self._backlog_size(name))
+            for case in parallelisms
+            for name in running
+        ]
         sizes = {_TINY_BACKLOG, *(series.records for series in results)}
         sources = {size: self._job.create_input(size, _BACKLOG_RATE) for size in sizes}
         topics = {size: self._backlog_topic(source.messages) for size, source in sources.items()}
 
         def cpu_s(series: Series, size: int) -> float:
             with self._request(topics[size], is_bounded=True) as request:
+                parallelism = {"parallelism.default": str(parallelisms[series.case])}
+                request = replace(request, configuration={**request.configuration, **parallelism})
                 seconds = running[series.system].run_bounded(request)
             if size == series.records and not series.is_checked:
                 sources[size].verify(self._read(request.output), is_bounded=True)
@@ -237,11 +324,13 @@ class _Trial:
         with tempfile.TemporaryDirectory() as checkpoints:
             yield Request(
                 statements=self._statements(topic, output, is_bounded),
-                servers=self._broker.address,
+                servers=self._servers,
                 input=topic,
                 output=output,
                 is_bounded=is_bounded,
-                producer=_PRODUCER,
+                is_exactly_once=self._job.is_exactly_once,
+                consumer=self._consumer_properties,
+                producer=self._producer_properties,
                 checkpoints=checkpoints,
                 checkpoint_interval_s=_CHECKPOINT_INTERVAL_S,
                 configuration={
@@ -255,25 +344,31 @@ class _Trial:
     def _statements(self, topic: str, output: str, is_bounded: bool) -> list[str]:
         if not self._job.script:
             return []
-        servers = {"properties.bootstrap.servers": self._broker.address}
+        servers = {"properties.bootstrap.servers": self._servers}
         source = {"connector": "kafka", "scan.startup.mode": "earliest-offset", **servers}
         source["scan.bounded.mode"] = "latest-offset" if is_bounded else "unbounded"
+        source |= {f"properties.{key}": value for key, value in self._consumer_properties.items()}
         sink = {"connector": "upsert-kafka", "topic": output, **servers}
         sink |= {"key.format": "json", "value.format": "json"}
-        sink |= {f"properties.{key}": value for key, value in _PRODUCER.items()}
-        script = Template((contenders.JOBS / self._job.script).read_text()).substitute(
+        sink |= {f"properties.{key}": value for key, value in self._producer_properties.items()}
+        if self._job.is_exactly_once:
+            sink["sink.delivery-guarantee"] = "exactly-once"
+            sink["sink.transactional-id-prefix"] = output
+        values = dict(
             input=topic,
             customers=self._customers,
             format=self._job.format,
             source_options=", ".join(f"'{key}' = '{value}'" for key, value in source.items()),
             sink_options=", ".join(f"'{key}' = '{value}'" for key, value in sink.items()),
         )
-        return script.split(";")[:-1]
+        # An option may contain a semicolon, so the script is split first.
+        statements = (contenders.JOBS / self._job.script).read_text().split(";")[:-1]
+        return [Template(statement).substitute(values) for statement in statements]
 
     def _backlog_topic(self, messages: Iterable[Message]) -> str:
-        topic = self._broker.new_topic(inputs.BACKLOG_PARTITIONS)
+        topic = self._broker.new_topic(self._partitions)
         for index, message in enumerate(messages, 1):
-            self._send(topic, inputs.BACKLOG_PARTITIONS, message)
+            self._send(topic, self._partitions, message)
             if index % 50_000 == 0:
                 self._flush()
         self._flush()

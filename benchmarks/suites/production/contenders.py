@@ -38,6 +38,8 @@ class Request:
         statements: The SQL statements. Without any, the job is that of spending.py.
         input: The topic to read.
         output: The topic to write.
+        is_exactly_once: Whether to write in transactions, with `output` as the ID prefix.
+        consumer: The properties of the Kafka consumer.
         producer: The properties of the Kafka producer.
         checkpoints: An empty directory.
         configuration: Flink options.
@@ -48,6 +50,8 @@ class Request:
     input: str
     output: str
     is_bounded: bool
+    is_exactly_once: bool
+    consumer: Mapping[str, str]
     producer: Mapping[str, str]
     checkpoints: str
     checkpoint_interval_s: int

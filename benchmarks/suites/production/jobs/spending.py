@@ -57,12 +57,18 @@ def define_job(request):
     source.set_starting_offsets(kafka.KafkaOffsetsInitializer.earliest())
     if request["is_bounded"]:
         source.set_bounded(kafka.KafkaOffsetsInitializer.latest())
+    for key, value in request["consumer"].items():
+        source.set_property(key, value)
 
     serializer = kafka.KafkaRecordSerializationSchema.builder().set_topic(request["output"])
     serializer.set_value_serialization_schema(SimpleStringSchema())
     sink = kafka.KafkaSink.builder().set_bootstrap_servers(request["servers"])
     sink.set_record_serializer(serializer.build())
-    sink.set_delivery_guarantee(DeliveryGuarantee.AT_LEAST_ONCE)
+    if request["is_exactly_once"]:
+        sink.set_delivery_guarantee(DeliveryGuarantee.EXACTLY_ONCE)
+        sink.set_transactional_id_prefix(request["output"])
+    else:
+        sink.set_delivery_guarantee(DeliveryGuarantee.AT_LEAST_ONCE)
     for key, value in request["producer"].items():
         sink.set_property(key, value)
 

@@ -182,6 +182,8 @@ public final class Production {
         if (request.get("is_bounded").asBoolean()) {
             source.setBounded(OffsetsInitializer.latest());
         }
+        request.get("consumer").fields()
+                .forEachRemaining(entry -> source.setProperty(entry.getKey(), entry.getValue().asText()));
         var sink = KafkaSink.<String>builder()
                 .setBootstrapServers(servers)
                 .setDeliveryGuarantee(DeliveryGuarantee.AT_LEAST_ONCE)
@@ -189,6 +191,10 @@ public final class Production {
                         .setTopic(request.get("output").asText())
                         .setValueSerializationSchema(new SimpleStringSchema())
                         .build());
+        if (request.get("is_exactly_once").asBoolean()) {
+            sink.setDeliveryGuarantee(DeliveryGuarantee.EXACTLY_ONCE)
+                    .setTransactionalIdPrefix(request.get("output").asText());
+        }
         request.get("producer").fields()
                 .forEachRemaining(entry -> sink.setProperty(entry.getKey(), entry.getValue().asText()));
         var env = StreamExecutionEnvironment.getExecutionEnvironment(configuration);

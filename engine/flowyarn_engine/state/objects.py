@@ -205,7 +205,8 @@ class HashMapListState(MergingListState):
         return list(self._table.get(self._cursor.key) or ())
 
     def add(self, value: Any) -> None:
-        check_elements((value,))
+        if value is None:
+            check_elements((value,))
         value = self._keep(value)
         values = self._table.get(self._cursor.key)
         if values is None:
@@ -247,7 +248,8 @@ class HashMapMapState(MapState[Any, Any]):
 
     def get(self, key: Any) -> Any:
         """Return the value for `key`, or None."""
-        return self._mapping().get(key)
+        mapping = self._table.get(self._cursor.key) or {}
+        return mapping.get(key)
 
     def put(self, key: Any, value: Any) -> None:
         value = self._keep(value)
@@ -273,7 +275,7 @@ class HashMapMapState(MapState[Any, Any]):
                 self.clear()
 
     def contains(self, key: Any) -> bool:
-        return key in self._mapping()
+        return key in (self._table.get(self._cursor.key) or {})
 
     def items(self) -> list[tuple[Any, Any]]:
         return list(self._mapping().items())

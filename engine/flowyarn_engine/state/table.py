@@ -193,8 +193,9 @@ class MemoryTable(StateTable):
 
     def get(self, key: Any) -> Any:
         value = self.entries.get(key)
-        if self.cutting is not None and not is_immutable(value):
-            self.cutting.write_first((key,))
+        cutting = self.cutting
+        if cutting is not None and key in cutting.unwritten and not is_immutable(value):
+            cutting.write_first((key,))
         return value
 
     def put(self, key: Any, value: Any) -> None:
@@ -282,7 +283,7 @@ class _TableSnapshot:
     def __init__(self, table: MemoryTable, now_ms: int) -> None:
         self._table = table
         self._now_ms = now_ms
-        self._unwritten = table.entries.copy()
+        self.unwritten = table.entries.copy()
         self._first: list[Part] = []
         self._error: SerializationError | None = None
         self.dropped = False
@@ -292,7 +293,7 @@ class _TableSnapshot:
 
         Nothing is serialized if all of these values are immutable.
         """
-        unwritten = self._unwritten
+        unwritten = self.unwritten
         entries = {key: unwritten[key] for key in keys if key in unwritten}
         if entries and not all_immutable(entries.values()):
             try:
@@ -305,15 +306,15 @@ class _TableSnapshot:
 
     def parts(self) -> Iterator[Part]:
         """Yield the snapshot's entries in serialized batches until all have been written."""
-        take = self._unwritten.popitem
-        while not self.dropped and (self._unwritten or self._first or self._error):
+        take = self.unwritten.popitem
+        while not self.dropped and (self.unwritten or self._first or self._error):
             if self._error is not None:
                 raise self._error
             if self._first:
                 parts, self._first = self._first, []
                 yield sum(entries for entries, _ in parts), b"".join(data for _, data in parts)
             else:
-                size = min(len(self._unwritten), PIECE_ENTRIES)
+                size = min(len(self.unwritten), PIECE_ENTRIES)
                 yield self._table.part([take() for _ in repeat(None, size)], self._now_ms)
         assert not self.dropped, "the snapshot was aborted"
         self._table.cutting = None

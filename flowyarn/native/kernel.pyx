@@ -1,14 +1,18 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, auto_pickle=False
-"""Compiled per-record operations: `Row` field access and copying of values.
+"""Compiled per-record operations: `Row` field access, copying of values and filtering of timestamps.
 
-The reference implementation is in Python (`common/types.py`, `records/values.py`) and is used if
-this module cannot be loaded. Tests compare the two. If a value contains a part that only the Python
-implementation can copy, that implementation copies the whole value. This module imports nothing.
-Its dependencies are injected through `know_rows` and `know_classes`.
+The reference implementation is in Python (`common/types.py`, `records/values.py`,
+`records/batch.py`) and is used if this module cannot be loaded. Tests compare the two. If a value
+contains a part that only the Python implementation can copy, that implementation copies the whole
+value. This module imports nothing. Its dependencies are injected through `know_rows` and
+`know_classes`.
 """
 
 cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.dict cimport PyDict_Next
 from cpython.object cimport PyObject, PyObject_GenericGetAttr, PyTypeObject, Py_TYPE
+from libc.string cimport memcpy
 
 cdef extern from "Python.h":
     Py_ssize_t Py_REFCNT(object)
@@ -323,10 +327,23 @@ cdef object _copied_row(RowFields value, RowFields copied, _Copies copies, int l
     return copied if _fill_list(copied._values, copies, level) else UNKNOWN
 
 
+cdef bint _is_flat(dict value) noexcept:
+    """Return whether all keys and values have the most common immutable types."""
+    cdef Py_ssize_t position = 0
+    cdef PyObject* key
+    cdef PyObject* part
+    while PyDict_Next(value, &position, &key, &part):
+        if not (_is_usual(<type>key.ob_type) and _is_usual(<type>part.ob_type)):
+            return False
+    return True
+
+
 def defensive_copy(value):
     """Return the value itself if it is immutable, or else a deep copy. See `values.py`."""
     if _is_usual(type(value)):
         return value
+    if type(value) is dict and _is_flat(<dict>value):
+        return (<dict>value).copy()
     copied = _copied(value, _Copies.__new__(_Copies), 0, True)
     return copy_in_python(value) if copied is UNKNOWN else copied
 
@@ -336,3 +353,19 @@ def defensive_copies(values):
     if type(values) is not list:  # a batch may store its rows in a tuple
         values = list(values)
     return values if all_immutable(values) else [defensive_copy(value) for value in values]
+
+
+# ---------------------------------------------------------------------------------- timestamps
+
+
+def compress_longs(bytes longs, chosen):
+    """Return the 8-byte values for which `chosen` is true, like `itertools.compress`."""
+    cdef Py_ssize_t source = 0, target = 0, end = len(longs) - 8
+    cdef bytes selected = PyBytes_FromStringAndSize(NULL, len(longs))
+    for is_chosen in chosen:
+        if source > end:
+            break
+        memcpy(PyBytes_AS_STRING(selected) + target, PyBytes_AS_STRING(longs) + source, 8)
+        source += 8
+        target += 8 * <bint>is_chosen
+    return selected[:target]

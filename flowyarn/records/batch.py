@@ -38,6 +38,7 @@ from itertools import accumulate, chain, compress, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.native.compiled import kernel
 
 if TYPE_CHECKING:
     import numpy as np
@@ -284,7 +285,7 @@ class RecordBatch:
         return RecordBatch(
             list(compress(self._rows, chosen)),
             None,
-            None if self.timestamps is None else array("q", compress(self.timestamps, chosen)),
+            None if self.timestamps is None else _times_where(self.timestamps, chosen),
             None if self.keys is None else list(compress(self.keys, chosen)),
             self.type_info,
             _shift_watermarks(self.watermarks, map(bool, chosen)),
@@ -493,6 +494,12 @@ def _times_at(times: array[int], indices: Sequence[int] | npt.NDArray[np.intp]) 
     import numpy as np
 
     return array("q", np.frombuffer(times, np.int64)[indices].tobytes())
+
+
+def _times_where(times: array[int], chosen: Iterable[Any]) -> array[int]:
+    if kernel is None:
+        return array("q", list(compress(times, chosen)))
+    return array("q", kernel.compress_longs(times.tobytes(), chosen))
 
 
 def _columns_at(

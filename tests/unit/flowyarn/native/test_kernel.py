@@ -5,8 +5,10 @@ from __future__ import annotations
 import copy
 import importlib.util
 import random
+from array import array
 from collections import namedtuple
 from dataclasses import dataclass
+from itertools import compress
 from types import ModuleType
 from typing import Any
 
@@ -15,6 +17,7 @@ import pytest
 from flowyarn.common.types import Row, RowKind
 from flowyarn.native import compiled
 from flowyarn.records import values
+from flowyarn.records.batch import RecordBatch
 
 pytestmark = pytest.mark.skipif(
     compiled.kernel is None, reason=f"needs the compiled kernel: {compiled.missing}"
@@ -142,3 +145,12 @@ def test_compiled_row_class_behaves_like_the_pure_python_version(in_python: Any)
     for compiled_row, python_row in zip(rows(Row), rows(python.Row), strict=True):
         for step in steps:
             assert result_of(step, compiled_row) == result_of(step, python_row)
+
+
+@pytest.mark.parametrize(
+    "chosen", [[], [1], [0, "", None], [[0], 0, 2.5], b"\0\2\1", [True] * 5, [False, True]]
+)
+def test_compiled_timestamp_filter_behaves_like_compress(chosen: Any) -> None:
+    for times in (array("q", [-(2**63), 7, 2**63 - 1]), array("q")):
+        batch = RecordBatch.from_rows(list(times), times).filter(chosen)
+        assert batch.timestamps == array("q", compress(times, chosen))

@@ -21,6 +21,7 @@ class Target:
 
 
 TARGETS: Final = {
+    "avro": Target("avro", "tests.fuzz.avro_formats:check_random_case"),
     "json": Target("json_columns", "tests.fuzz.json_formats:check_rows"),
     "json-changelog": Target("json_columns", "tests.fuzz.json_formats:check_changelog"),
 }

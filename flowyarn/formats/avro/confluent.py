@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from flowyarn.formats.avro.messages import (
@@ -65,8 +65,7 @@ class ConfluentRegistryAvroDeserializationSchema(AvroDeserializationSchema):
     def _read(self, messages: list[bytes]) -> list[Any]:
         schemas = self._schemas
         for header in {message[:HEAD_BYTES] for message in messages} - schemas.keys():
-            writer_schema = self._registry.avro_schema(decode_schema_id(header))
-            schemas[header] = writer_schema, self._reader_schema(writer_schema)
+            self._writer_schema(header)
         read, stream = fastavro_library().schemaless_reader, io.BytesIO
         return [
             read(
@@ -76,6 +75,13 @@ class ConfluentRegistryAvroDeserializationSchema(AvroDeserializationSchema):
             )
             for message in messages
         ]
+
+    def _writer_schema(self, header: bytes) -> Any:
+        """Return the writer schema for a message header, and add it to `_schemas` if it is new."""
+        if header not in self._schemas:
+            writer_schema = self._registry.avro_schema(decode_schema_id(header))
+            self._schemas[header] = writer_schema, self._reader_schema(writer_schema)
+        return self._schemas[header][0]
 
     def _reader_schema(self, writer_schema: Any) -> Any:
         """Return the reader schema for a writer schema, or None to read records as written."""
@@ -97,6 +103,7 @@ class ConfluentRegistryAvroSerializationSchema(AvroSerializationSchema):
 
     def __init__(self, subject: str, schema: AvroSchema, registry: SchemaRegistry) -> None:
         super().__init__(schema)
+        self._head = b""
         self._subject = subject
         self._registry = registry
 
@@ -124,9 +131,9 @@ class ConfluentRegistryAvroSerializationSchema(AvroSerializationSchema):
         registry = SchemaRegistry(url, registry_configs)
         return ConfluentRegistryAvroSerializationSchema(subject, schema, registry)
 
-    def _messages(self, elements: Sequence[Any]) -> list[bytes]:
+    def _header(self) -> bytes:
         if not self._head:
             self._head = encode_schema_header(
                 self._registry.register(self._subject, self._schema.text)
             )
-        return super()._messages(elements)
+        return self._head

@@ -97,7 +97,7 @@ class AvroReaderFormat(StreamFormat):
         return AvroReaderFormat(schema)
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
-        return _AvroReader(split, context, self._schema)
+        return AvroFileReader(split, context, self._schema)
 
     def get_produced_type(self) -> GenericRecordAvroTypeInfo | None:
         return None if self._schema is None else GenericRecordAvroTypeInfo(self._schema)
@@ -126,7 +126,7 @@ def _read_blocks(file: io.BufferedReader, schema: Any = None) -> Iterator[Any]:
         yield block
 
 
-class _AvroReader(FileSplitReader):
+class AvroFileReader(FileSplitReader):
     """Reader for one Avro file. The split position is the number of Avro blocks already read."""
 
     def __init__(
@@ -149,16 +149,19 @@ class _AvroReader(FileSplitReader):
                         next(self._blocks, None)
                         self._count += 1
                 block = next(self._blocks, None)
-                rows = None if block is None else list(block)
+                batch = None if block is None else self._batch(block)
             except (FlowyarnError, OSError):
                 raise
             except Exception as error:  # each codec has its own exception for corrupt data
                 raise InputError(f"{path} cannot be read as Avro: {error}") from error
-        if rows is None:
+        if batch is None:
             return Block(None, self._count, finished=True)
         self._count += 1
-        batch = RecordBatch(rows, None, type_info=self.context.output_type, private=True)
         return Block(batch, self._count)
+
+    def _batch(self, block: Any) -> RecordBatch:
+        """Decode one of fastavro's blocks."""
+        return RecordBatch(list(block), None, type_info=self.context.output_type, private=True)
 
     def close(self) -> None:
         if self._file is not None:

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import io
 from collections.abc import Sequence
+from functools import cached_property
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
-from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
+from flowyarn.common.typeinfo import ListTypeInfo, RowTypeInfo, TypeInformation, Types
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.formats.avro.schema import (
@@ -24,10 +26,10 @@ from flowyarn.formats.avro.schema import (
 if TYPE_CHECKING:
     import pyarrow as pa
 
+    from flowyarn.formats.avro.columns import ColumnDecoder
+
 #: Exceptions that fastavro raises for corrupt data, in addition to `SchemaResolutionError`.
 _CORRUPT: Final = (ValueError, KeyError, TypeError, IndexError, EOFError, OverflowError)
-#: The field types whose decoded values Arrow stores without conversion.
-_PLAIN: Final = (Types.STRING(), Types.INT(), Types.LONG(), Types.DOUBLE(), Types.BOOLEAN())
 
 
 class AvroDeserializationSchema(DeserializationSchema):
@@ -112,7 +114,6 @@ class AvroSerializationSchema(SerializationSchema):
         self._schema = schema
         self._names = [field["name"] for field in schema.parsed.get("fields", ())]
         self._check = number_check(schema.parsed)
-        self._head = b""  # prefix of every message
 
     @staticmethod
     def for_generic(schema: AvroSchema) -> AvroSerializationSchema:
@@ -147,7 +148,12 @@ class AvroSerializationSchema(SerializationSchema):
             self._messages(elements) if uses_default_serialize else super().serialize_all(elements)
         )
 
+    def _header(self) -> bytes:
+        """Return the prefix of every message."""
+        return b""
+
     def _messages(self, elements: Sequence[Any]) -> list[bytes]:
+        header = self._header()
         records = list(elements)
         if set(map(type, records)) != {dict}:
             records = list(map(self._to_dict, records))
@@ -156,7 +162,7 @@ class AvroSerializationSchema(SerializationSchema):
         stream = io.BytesIO()
         messages = []
         for record in records:
-            stream.write(self._head)
+            stream.write(header)
             write(stream, schema, record)
             messages.append(stream.getvalue())
             stream.seek(0)
@@ -188,37 +194,38 @@ class AvroRowDeserializationSchema(AvroDeserializationSchema):
         super().__init__(_schema_from_arguments(record_class, avro_schema_string))
         self._type = type_of_schema(self._schema.parsed)
 
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: value for name, value in self.__dict__.items() if name != "_decoder"}
+
     def _records(self, messages: list[bytes]) -> list[Any]:
-        return list(map(_to_row, super()._records(messages)))
+        return [_to_row(record, self._type) for record in super()._records(messages)]
 
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
-        """Deserialize messages to Arrow columns, if all fields are strings, numbers or booleans.
+        """Deserialize messages to Arrow columns.
 
         Args:
             messages: The Avro-encoded records.
 
         Returns:
             A batch with one row per message, or None if the messages must be deserialized as Rows.
-            The result is None if a field is not a string, `int`, `long`, `double` or boolean, if a
-            message is corrupt, or if a subclass overrides `deserialize`.
+            The result is None if a message is corrupt, if a subclass overrides `deserialize`, if
+            flowyarn was installed without a C compiler, or if a field has a pickled type. Maps,
+            logical types, references to named types and unions of several types are pickled.
         """
-        types = self._type.get_field_types() if isinstance(self._type, RowTypeInfo) else []
-        plain = bool(types) and all(field_type in _PLAIN for field_type in types)
-        if not plain or not self._uses_default_deserialize():
-            return None
-        import pyarrow as pa
+        from flowyarn.formats.columnar_fallback import with_declined_messages
 
-        from flowyarn.records.arrow import arrow_schema
+        decoded = self._decoder and self._decoder.decode(messages)
+        return with_declined_messages(self, messages, *decoded) if decoded else None
 
-        try:
-            records = super()._records(messages)
-        except InputError:
+    @cached_property
+    def _decoder(self) -> ColumnDecoder | None:
+        from flowyarn.formats.avro.columns import column_decoder
+
+        is_row = isinstance(self._type, RowTypeInfo)
+        if not is_row or _is_pickled(self._type) or not self._uses_default_deserialize():
             return None
-        schema = arrow_schema(self._type)
-        columns = [
-            pa.array([record[field.name] for record in records], field.type) for field in schema
-        ]
-        return pa.RecordBatch.from_arrays(columns, schema=schema)
+        schema = self._schema.parsed
+        return column_decoder(self._type, lambda header: schema)
 
     def get_produced_type(self) -> TypeInformation:
         return self._type
@@ -255,7 +262,22 @@ def _schema_from_arguments(record_class: str | None, text: str | None) -> AvroSc
     return AvroSchema.parse_string(text)
 
 
-def _to_row(value: Any) -> Any:
+def _is_pickled(type_info: TypeInformation) -> bool:
+    """Return whether a result of `type_of_schema` is or contains a pickled type."""
+    if isinstance(type_info, RowTypeInfo):
+        return any(map(_is_pickled, type_info.get_field_types()))
+    if isinstance(type_info, ListTypeInfo):
+        return _is_pickled(type_info.elem_type)
+    return type_info == Types.PICKLED_BYTE_ARRAY()
+
+
+def _to_row(value: Any, type_info: TypeInformation | None) -> Any:
     if isinstance(value, dict):
-        return Row(**{name: _to_row(field_value) for name, field_value in value.items()})
+        types = type_info.get_field_types() if isinstance(type_info, RowTypeInfo) else []
+        fields = zip_longest(value.items(), types)
+        return Row(**{name: _to_row(item, item_type) for (name, item), item_type in fields})
+    if isinstance(value, list) and isinstance(type_info, ListTypeInfo):
+        item_type = type_info.elem_type
+        if isinstance(item_type, RowTypeInfo | ListTypeInfo):
+            return [_to_row(item, item_type) for item in value]
     return value

@@ -13,20 +13,25 @@ from typing import Any, BinaryIO
 from flowyarn.common.serialization import BulkWriter, RowDataBulkWriterFactory
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.errors import InputError
-from flowyarn.formats.avro.files import AvroReaderFormat, AvroWriterFactory
-from flowyarn.formats.avro.rows import AvroToRowConverter, record_converter, schema_of
-from flowyarn.formats.avro.schema import AvroSchema
+from flowyarn.formats.avro.files import AvroFileReader, AvroWriterFactory
+from flowyarn.formats.avro.rows import (
+    AvroToRowConverter,
+    record_converter,
+    schema_of,
+    table_decoder,
+)
+from flowyarn.formats.avro.schema import AvroSchema, fastavro_library
 from flowyarn.io.base import SourceReaderContext
 from flowyarn.io.file_format import FileSplit
 from flowyarn.io.file_source import StreamFormat
-from flowyarn.io.source_reader import ConvertingReader, SplitReader
+from flowyarn.io.source_reader import SplitReader
 from flowyarn.records import sql_types
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import RowField
 
 
 class AvroRowFormat(StreamFormat):
-    """A stream format that reads Avro files as Rows.
+    """A stream format that reads Avro files as table rows.
 
     Reading raises `InputError` at run time if a value does not match its column's type.
     """
@@ -35,21 +40,39 @@ class AvroRowFormat(StreamFormat):
         self._fields = tuple(fields)
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
-        converter, row_type = AvroToRowConverter(self._fields), self.get_produced_type()
-
-        def convert(records: RecordBatch) -> RecordBatch:
-            try:
-                rows = converter.rows(records.rows())
-            except ValueError as error:
-                raise InputError(
-                    f"{split.path} does not match the table schema: {error}"
-                ) from error
-            return RecordBatch.from_rows(rows, type_info=row_type, private=True)
-
-        return ConvertingReader(AvroReaderFormat(None).open(split, context), convert)
+        return _RowReader(split, context, self._fields)
 
     def get_produced_type(self) -> TypeInformation:
         return sql_types.row_type(self._fields)
+
+
+class _RowReader(AvroFileReader):
+    """Reader that decodes each block into columns, or into Rows if it has an unusual record."""
+
+    def __init__(
+        self, split: FileSplit, context: SourceReaderContext, fields: Sequence[RowField]
+    ) -> None:
+        super().__init__(split, context, None)
+        self._type = sql_types.row_type(fields)
+        self._converter = AvroToRowConverter(fields)
+        self._writer_schema: Any = None  # is the same for all blocks
+        self._decoder = table_decoder(
+            fields, lambda header: fastavro_library().parse_schema(self._writer_schema)
+        )
+
+    def _batch(self, block: Any) -> RecordBatch:
+        if self._decoder is not None:
+            self._writer_schema = block.writer_schema
+            columns = self._decoder.decode_block(block.bytes_.getvalue(), block.num_records)
+            if columns is not None:
+                return RecordBatch.from_columns(columns, self._type)
+        records = list(block)
+        try:
+            rows = self._converter.rows(records)
+        except ValueError as error:
+            path = self.split.path
+            raise InputError(f"{path} does not match the table schema: {error}") from error
+        return RecordBatch.from_rows(rows, type_info=self._type, private=True)
 
 
 class AvroRowWriters(RowDataBulkWriterFactory):

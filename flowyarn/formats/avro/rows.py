@@ -13,8 +13,8 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
-from functools import partial
-from typing import Any, Final, TypeVar, cast
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
 from flowyarn.common.typeinfo import TypeInformation
@@ -30,10 +30,15 @@ from flowyarn.formats.avro.messages import (
     AvroSerializationSchema,
 )
 from flowyarn.formats.avro.schema import AvroSchema
-from flowyarn.formats.schema_registry import SchemaRegistry
+from flowyarn.formats.schema_registry import HEAD_BYTES, SchemaRegistry
 from flowyarn.records.data_types import EXACT, DataType, DataTypes, RowField, RowType
-from flowyarn.records.sql_types import row_type
+from flowyarn.records.sql_types import arrow_type, row_type
 from flowyarn.records.sql_values import decimal_rounding, utc_time, value_converter
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from flowyarn.formats.avro.columns import ColumnDecoder
 
 #: The namespace of Avro schemas that are derived from tables, as in Flink.
 _NAMESPACE: Final = "org.apache.flink.avro.generated"
@@ -283,6 +288,16 @@ class AvroToRowConverter:
             raise ValueError(f"column {name!r}: {error}") from error
 
 
+def table_decoder(
+    fields: Sequence[RowField], writer_schema: Callable[[bytes], Any], header_size: int = 0
+) -> ColumnDecoder | None:
+    """Return the result of `column_decoder` for the columns of a table."""
+    from flowyarn.formats.avro.columns import column_decoder
+
+    strict_type = arrow_type(RowType(fields), strict=True)
+    return column_decoder(row_type(fields), writer_schema, header_size, strict_type)
+
+
 class AvroRowDecoder(DeserializationSchema):
     """Deserializes Avro messages to table rows.
 
@@ -297,6 +312,7 @@ class AvroRowDecoder(DeserializationSchema):
         self, fields: Sequence[RowField], registry: SchemaRegistry | None, is_json: bool = False
     ) -> None:
         self._columns = tuple(fields)
+        self._type = row_type(fields)
         self._is_derived = registry is None
         definition = _without_logical_types(schema_of(fields))
         schema = AvroSchema.parse_string(json.dumps(definition))
@@ -311,6 +327,24 @@ class AvroRowDecoder(DeserializationSchema):
     def open(self) -> None:
         self._rows = AvroToRowConverter(self._columns, self._is_derived)
 
+    @cached_property
+    def _decoder(self) -> ColumnDecoder | None:
+        if isinstance(self._messages, JsonMessages):
+            return None
+        if isinstance(self._messages, _WriterSchemaDeserializer):
+            return table_decoder(self._columns, self._messages._writer_schema, HEAD_BYTES)
+        return table_decoder(self._columns, lambda header: schema_of(self._columns))
+
+    def accepted_columns(self, messages: list[bytes]) -> tuple[pa.RecordBatch, list[int]] | None:
+        """Return the result of `ColumnDecoder.decode`, or None if there is no such decoder."""
+        return None if self._decoder is None else self._decoder.decode(messages)
+
+    def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
+        from flowyarn.formats.columnar_fallback import with_declined_messages
+
+        decoded = self.accepted_columns(messages)
+        return None if decoded is None else with_declined_messages(self, messages, *decoded)
+
     def deserialize(self, message: bytes) -> Row:
         [row] = self.deserialize_all([message])
         assert isinstance(row, Row)
@@ -324,7 +358,7 @@ class AvroRowDecoder(DeserializationSchema):
             raise InputError(f"message does not match the table schema: {error}") from error
 
     def get_produced_type(self) -> TypeInformation:
-        return row_type(self._columns)
+        return self._type
 
 
 class _WriterSchemaDeserializer(ConfluentRegistryAvroDeserializationSchema):
@@ -399,7 +433,8 @@ class AvroRowEncoder(SerializationSchema):
         is_json: bool = False,
     ) -> None:
         self._columns = tuple(fields)
-        definition = schema_of(fields)
+        self._type = row_type(fields)
+        self._definition = definition = schema_of(fields)
         schema = AvroSchema.parse_string(json.dumps(definition))
         self._messages: AvroSerializationSchema | JsonMessages
         if registry is not None:
@@ -417,3 +452,10 @@ class AvroRowEncoder(SerializationSchema):
 
     def serialize_all(self, elements: Sequence[Any]) -> list[bytes]:
         return self._messages.serialize_all(list(map(self._record, elements)))
+
+    def serialize_columns(self, columns: pa.RecordBatch) -> list[bytes] | None:
+        from flowyarn.formats.avro.columns import encode_columns
+
+        if isinstance(self._messages, JsonMessages):
+            return None
+        return encode_columns(columns, self._type, self._definition, self._messages._header())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import (
@@ -12,7 +12,7 @@ from flowyarn.common.serialization import (
     SerializationSchema,
 )
 from flowyarn.common.typeinfo import RowTypeInfo
-from flowyarn.common.types import Row
+from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import InputError, SqlError
 from flowyarn.formats.avro.row_files import AvroRowFormat, AvroRowWriters
 from flowyarn.formats.avro.rows import AvroRowDecoder, AvroRowEncoder
@@ -52,6 +52,9 @@ from flowyarn.table.formats.options import (
     USER_INFO,
 )
 
+if TYPE_CHECKING:
+    import pyarrow as pa
+
 _CAST_HINT: Final = "cast the values to STRING, or use the json format"
 _DERIVED_SCHEMA_HINT: Final = "the schema is derived from the table's columns; remove the option"
 _LIBRARY_HINT: Final = "remove the option; files are read and written with Apache Arrow, not Java"
@@ -59,6 +62,19 @@ _CLIENT_HINT: Final = (
     "configure the registry client with `registry_configs` of the Confluent Avro schemas in the "
     "DataStream API"
 )
+
+_NO_ROW: Final = -1
+#: For each operation of Debezium, the row kinds of the rows in `before` and in `after`.
+_DEBEZIUM_SLOTS: Final = [
+    [
+        next((kind.value for kind in kinds if kind in slot), _NO_ROW)
+        for slot in (
+            (RowKind.UPDATE_BEFORE, RowKind.DELETE),
+            (RowKind.INSERT, RowKind.UPDATE_AFTER),
+        )
+    ]
+    for kinds in DEBEZIUM.operations.values()
+]
 
 
 class Avro(MessageFormat, FileFormat):
@@ -158,7 +174,7 @@ class DebeziumAvroConfluent(AvroConfluent):
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         _check_avro_types(fields)
-        events = super().create_deserializer(options, DEBEZIUM.fields(fields, is_written=False))
+        events = AvroRowDecoder(DEBEZIUM.fields(fields, is_written=False), _registry(options))
         return _DebeziumDeserializer(events, row_type(fields))
 
     def create_serializer(
@@ -175,7 +191,7 @@ class _DebeziumDeserializer(DeserializationSchema):
 
     returns_lists = True
 
-    def __init__(self, events: DeserializationSchema, row: RowTypeInfo) -> None:
+    def __init__(self, events: AvroRowDecoder, row: RowTypeInfo) -> None:
         self._events = events
         self._row = row
 
@@ -189,6 +205,37 @@ class _DebeziumDeserializer(DeserializationSchema):
             return list(DEBEZIUM.changes(self._events.deserialize(message), None))
         except ValueError as error:
             raise InputError(f"invalid Debezium change event: {error}") from error
+
+    def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
+        import numpy as np
+        import pyarrow as pa
+        import pyarrow.compute as pc
+
+        from flowyarn.formats.columnar_fallback import with_declined_messages
+        from flowyarn.records.arrow import MESSAGE_INDEX, with_row_kinds
+
+        if (decoded := self._events.accepted_columns(messages)) is None:
+            return None
+        events, declined = decoded
+        before, after, operations = events.columns
+        codes = pc.index_in(operations, pa.array(list(DEBEZIUM.operations)))
+        if codes.null_count:
+            return None
+        # Each event has a slot for the row in `before`, and a slot for the row in `after`.
+        kinds = np.array(_DEBEZIUM_SLOTS, np.int8)[codes.to_numpy()]
+        event_indexes, slots = (kinds != _NO_ROW).nonzero()
+        rows = after
+        if not slots.all():
+            rows = pa.concat_arrays([before, after]).take(slots * len(events) + event_indexes)
+        if rows.null_count:
+            return None
+        columns = with_row_kinds(
+            pa.RecordBatch.from_struct_array(rows), kinds[event_indexes, slots]
+        )
+        if len(rows) > len(events):
+            accepted = np.delete(np.arange(len(messages), dtype=np.int32), declined)
+            columns = columns.append_column(MESSAGE_INDEX, pa.array(accepted[event_indexes]))
+        return with_declined_messages(self, messages, columns, declined)
 
     def get_produced_type(self) -> RowTypeInfo:
         return self._row

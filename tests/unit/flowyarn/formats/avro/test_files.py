@@ -21,6 +21,7 @@ from flowyarn.formats.avro.files import (
     GenericRecordAvroTypeInfo,
 )
 from flowyarn.formats.parquet import AvroParquetWriters
+from flowyarn.native import compiled
 from flowyarn.records.batch import RecordBatch
 
 TEXT = json.dumps(
@@ -118,7 +119,8 @@ def test_overridden_serialize_and_deserialize_methods_are_called_for_each_messag
     assert schema.deserialize_all(messages) == rows
 
 
-def test_messages_without_nested_fields_are_deserialized_into_a_columnar_batch():
+@pytest.mark.skipif(compiled.extension("avro") is None, reason="needs the compiled extension")
+def test_messages_are_deserialized_into_a_columnar_batch():
     fields = [("a", "long"), ("b", ["null", "string"]), ("c", "double"), ("d", "boolean")]
     text = json.dumps(
         {"type": "record", "name": "r", "fields": [{"name": n, "type": t} for n, t in fields]}
@@ -130,7 +132,6 @@ def test_messages_without_nested_fields_are_deserialized_into_a_columnar_batch()
     batch = RecordBatch(None, columns, type_info=schema.get_produced_type())
     assert batch.rows() == schema.deserialize_all(messages) == rows
     assert schema.deserialize_columns([*messages, b""]) is None
-    assert AvroRowDeserializationSchema(avro_schema_string=TEXT).deserialize_columns([]) is None
 
 
 def test_avro_schemas_are_parsed_and_validated(tmp_path):

@@ -78,7 +78,9 @@ OBJECT_REUSE: ConfigOption[bool] = _option(
 )
 AUTO_WATERMARK_INTERVAL: ConfigOption[Duration] = _option(
     "pipeline.auto-watermark-interval", _DURATION, _ms(200),
-    description="Interval between calls to periodic watermark generators. 0 disables the calls.",
+    description="Interval between calls to periodic watermark generators. 0 disables the calls. "
+    "Unless this option is set, the generators are also called after each burst of records (see "
+    "`execution.buffer-timeout.interval`).",
 )
 GLOBAL_JOB_PARAMETERS: ConfigOption[dict[str, str] | None] = _option(
     "pipeline.global-job-parameters", _MAP, None,
@@ -135,9 +137,10 @@ BUFFER_TIMEOUT_ENABLED: ConfigOption[bool] = _option(
 )
 BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.buffer-timeout.interval", _DURATION, _ms(100), old=("execution.buffer-timeout",),
-    description="Maximum time that a task buffers output records to fill a batch before it sends "
-    "them downstream. A task that has no more input to process sends them without waiting for this "
-    "timeout.",
+    description="Latency budget of a job. An unbounded source collects records for up to this time "
+    "and emits them together, which saves CPU time. Other tasks pass them on without waiting that "
+    "long again, and an idle job processes a record at once. A busy task buffers its output for at "
+    "most this time. 0 disables all of this buffering.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
     "sink.commit-interval", _DURATION, _min(1),
@@ -676,11 +679,12 @@ MINI_BATCH: ConfigOption[bool] = _option(
     "mini-batch, instead of the changes of each input row. This is faster and produces fewer "
     "updates. Flink's default is false.",
 )
-MINI_BATCH_LATENCY: ConfigOption[Duration] = _option(
-    "table.exec.mini-batch.allow-latency", _DURATION, _ms(20),
+MINI_BATCH_LATENCY: ConfigOption[Duration | None] = _option(
+    "table.exec.mini-batch.allow-latency", _DURATION, None,
     description="Maximum time for which each stateful SQL operator buffers rows to process them "
     "together. An operator that has been idle for this time processes rows at once. 0 disables "
-    "buffering.",
+    "buffering. By default, the operators share the latency budget of "
+    "`execution.buffer-timeout.interval`.",
 )
 MINI_BATCH_ROWS = 32_768
 MINI_BATCH_SIZE: ConfigOption[int] = _option(
@@ -959,12 +963,6 @@ BUFFER_DEBLOAT: ConfigOption[bool] = _option(
     description="Whether to enable buffer debloating, which limits the buffered input of a task to "
     "the amount that the task processes in 200 ms. Checkpoint barriers then pass slow operators "
     "quickly. Unlike in Flink, debloating is enabled by default.",
-)
-IDLE_LINGER: ConfigOption[Duration] = _option(
-    "network.idle-linger", _DURATION, Duration.of_nanos(500_000),
-    description="Minimum time between two network messages that a lightly loaded task sends on a "
-    "channel. Records that are emitted within this time are sent together, instead of in one "
-    "message each.",
 )
 
 # -------------------------------------------------------------------------------- High availability

@@ -117,12 +117,13 @@ class BatchFunctionSpec(OperatorSpec, frozen=True, kw_only=True):
 
     Attributes:
         function: A `flowyarn.table.runtime.stateful.function.BatchFunction`.
-        latency_ms: The maximum time for which records are buffered.
+        latency_ms: The maximum time for which records are buffered, or None to buffer them until
+            their burst has ended, within the job's buffer timeout.
         size: The maximum number of records that are processed together.
     """
 
     function: Any
-    latency_ms: int
+    latency_ms: int | None
     size: int
 
 

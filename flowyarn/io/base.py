@@ -405,6 +405,11 @@ class SourceReader(ABC, Generic[S]):
     any other information that the enumerator needs about the reader.
     """
 
+    #: Whether unread records are retained without limit, as in a log, and `pending_splits` reports
+    #: them. To save CPU time, the engine then stops polling a reader that has caught up, for at
+    #: most `execution.buffer-timeout.interval`. Other readers are polled whenever they call `wake`.
+    retains_records: bool = False
+
     def start(self) -> None:
         """Start the reader. A reader without splits requests its first split here."""
 

@@ -192,6 +192,7 @@ class TableConfig:
                 f"{options.MINI_BATCH_SIZE.key} must be positive, got {size}",
                 hint="set it to the maximum number of rows that are processed together",
             )
+        latency = self._configuration.get(options.MINI_BATCH_LATENCY)
         return Settings(
             zone=self.get_local_timezone(),
             batch=self._configuration.get(options.RUNTIME_MODE) == "BATCH",
@@ -201,7 +202,7 @@ class TableConfig:
             disabled_rules=frozenset(self._configuration.get(options.TABLE_DISABLED_RULES) or ()),
             broadcast_bytes=self._configuration.get(options.TABLE_BROADCAST_BYTES),
             merges_changes=self._configuration.get(options.MINI_BATCH),
-            mini_batch_ms=self._configuration.get(options.MINI_BATCH_LATENCY).to_millis(),
+            mini_batch_ms=None if latency is None else latency.to_millis(),
             mini_batch_rows=options.MINI_BATCH_ROWS if size == -1 else size,
             idle_timeout_ms=self._configuration.get(options.TABLE_IDLE_TIMEOUT).to_millis(),
         )

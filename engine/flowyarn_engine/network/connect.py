@@ -103,7 +103,6 @@ class DataPlane:
         configuration = Configuration(dict(start.job.configuration))
         self._credit_bytes = min(configuration.get(options.CHANNEL_CREDIT), CREDIT_BYTES_MAX)
         self._debloat_enabled = configuration.get(options.BUFFER_DEBLOAT)
-        self._linger_ms = configuration.get(options.IDLE_LINGER).to_nanos() / 1e6
         self._on_error = on_error
         self._clock = clock or SystemClock()
         self._registry = Registry()
@@ -196,7 +195,6 @@ class DataPlane:
                 descriptor.num_channels,
                 buffer_timeout_ms=edge.buffer_timeout_ms,
                 by_pace=self._debloat_enabled,
-                idle_linger_ms=self._linger_ms,
                 clock=self._clock,
             )
             for channel in partition.channels:

@@ -164,20 +164,12 @@ class ResultPartition(Protocol):
         """
         ...
 
-    def flush(self, until_ms: float = 0.0) -> None:
-        """Send the buffered data, because the task is idle or the buffer timeout has expired.
-
-        Args:
-            until_ms: The monotonic time until which the caller will be unable to call `flush`
-                again. The partition uses it to decide whether sending can be deferred.
-        """
+    def flush(self) -> None:
+        """Send the buffered data, because the task is idle or the buffer timeout has expired."""
         ...
 
     def next_flush_ms(self) -> float | None:
-        """Return the monotonic time in ms at which `flush` is due, or None if none is pending.
-
-        A flush is due when the buffer timeout expires or when a deferred flush may be repeated.
-        """
+        """Return the monotonic time in ms at which the buffer timeout expires, if it is running."""
         ...
 
     def on_available(self, wake: Callable[[], None]) -> None:

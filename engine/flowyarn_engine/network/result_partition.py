@@ -7,10 +7,6 @@ A buffered batch is sent in these cases:
 - A control element, such as a checkpoint barrier, is about to be sent.
 - The task is idle and calls `flush`, unless the buffer timeout is disabled.
 
-Two flushes are at least `network.idle-linger` apart (0.5 ms by default), and an earlier flush is
-delayed. Otherwise a slow stream would produce one network frame per record, and a frame costs far
-more than a record.
-
 Only the task's thread may use a partition, except for the callbacks from channels.
 """
 
@@ -55,7 +51,6 @@ class ChannelResultPartition:
         num_channels: The number of consumers of this subtask.
         buffer_timeout_ms: The maximum time that a record is buffered. With 0, records are sent
             immediately. With `NO_TIMEOUT`, they wait until the batch is full.
-        idle_linger_ms: The minimum time between two flushes of an idle task.
         clock: The source of monotonic time.
         by_pace: Whether the batch size adapts to the consumers' throughput, starting with the first
             batch.
@@ -67,13 +62,11 @@ class ChannelResultPartition:
         num_channels: int,
         *,
         buffer_timeout_ms: int,
-        idle_linger_ms: float,
         clock: Clock,
         by_pace: bool = True,
     ) -> None:
         self._partitioner = partitioner
         self._timeout_ms = buffer_timeout_ms
-        self._linger_ms = idle_linger_ms
         self._now_ms = clock.monotonic_ms
         self._blocked: set[int] = set()
         #: The latest backpressure report: a one-element list with the sink of the channel that was
@@ -105,7 +98,6 @@ class ChannelResultPartition:
         self._held_rows = [0] * len(self._groups)
         self._waiting: set[int] = set()
         self._due_ms: float | None = None
-        self._flushed_ms = float("-inf")
         #: The number of records emitted so far, counted once per target channel.
         self.records_out = 0
 
@@ -185,24 +177,10 @@ class ChannelResultPartition:
             self._rows_max = max(FIRST_ROWS, min([channel.batch_rows for channel in self.channels]))
         return min(self._rows_max * len(self.channels), ROWS_MAX)
 
-    def flush(self, until_ms: float = 0.0) -> None:
-        """Send the buffered data, unless the previous flush was too recent.
-
-        If the flush is deferred, `next_flush_ms` returns the time at which it is due. This method
-        does nothing if the buffer timeout is disabled.
-
-        Args:
-            until_ms: The monotonic time until which the caller may be too busy to call again. A
-                flush that would be due by then is done now.
-        """
-        if not self._waiting or self._timeout_ms == NO_TIMEOUT:
-            return
-        now_ms = self._now_ms()
-        if max(now_ms, until_ms) - self._flushed_ms >= self._linger_ms:
-            self._flushed_ms = now_ms
+    def flush(self) -> None:
+        """Send the buffered data, unless the buffer timeout is disabled."""
+        if self._timeout_ms != NO_TIMEOUT:
             self._send_waiting()
-        else:
-            self._due_ms = self._flushed_ms + self._linger_ms
 
     def next_flush_ms(self) -> float | None:
         """Return the monotonic time in ms at which `flush` is due, or None if none is pending."""

@@ -130,6 +130,11 @@ class Chain:
         return any([node.stuck for node in self._nodes])
 
     @property
+    def awaits_flush(self) -> bool:
+        """Whether any operator holds back output until the current burst of input has ended."""
+        return any([node.operator.awaits_flush for node in self._nodes])
+
+    @property
     def paused_inputs(self) -> frozenset[int]:
         """The inputs from which the head operator wants no records for now."""
         return self._head.operator.paused_inputs
@@ -307,6 +312,13 @@ class Chain:
         """Notify an operator that a processing-time timer that it registered is due."""
         node = self._by_id[operator_id]
         node.guard(node.operator.advance_processing_time, now_ms)
+
+    def flush(self) -> None:
+        """Let the operators emit the output that they hold back, until the chain is suspended."""
+        for node in self._nodes:
+            if node.operator.awaits_flush and not self.suspended:
+                node.operator.awaits_flush = False
+                node.guard(node.operator.flush)
 
     def handle_event(self, operator_id: str, payload: bytes) -> None:
         """Deliver a coordinator event to an operator."""

@@ -10,6 +10,7 @@ thread from `open` to `close`, so operators need no locks. The lifecycle is:
     process_watermark(ms)           after all preceding records; the minimum over all inputs
     process_status(idle)            when all inputs become idle or one becomes active
     advance_processing_time(ms)     when a registered processing-time timer is due
+    flush()                         when a burst of input has ended, if `awaits_flush` is set
     prepare_barrier(checkpoint)     emits pending records that no snapshot covers
     snapshot(checkpoint)            between batches; captures state, written in pieces
     notify_checkpoint(id, completed)    at any time
@@ -119,6 +120,7 @@ class TaskInfo(Struct, frozen=True):
         restored_checkpoint_id: The ID of the restored checkpoint, or None for a fresh start.
         restored_watermark: The watermark at that checkpoint in ms, or None if unknown. The task
             re-emits it after `open`.
+        buffer_timeout_ms: The latency budget for pacing (see `pacing.py`). 0 disables pacing.
     """
 
     job_id: str
@@ -135,6 +137,7 @@ class TaskInfo(Struct, frozen=True):
     checkpointed: bool = False
     restored_checkpoint_id: int | None = None
     restored_watermark: int | None = None
+    buffer_timeout_ms: int = 0
 
     @property
     def name_with_subtasks(self) -> str:
@@ -269,6 +272,10 @@ class Operator(ABC, Generic[S]):
     stores_columns: bool = False
     #: Whether the operator forms its own batches, so that a task need not slice any input.
     buffers_input: bool = False
+    #: Whether the operator holds back output until the current burst of input has ended. The task
+    #: then clears this flag and calls `flush`. A busy thread never does so, so the operator also
+    #: needs a timer, usually for the next tick (see `pacing.py`).
+    awaits_flush: bool = False
     #: Whether the operator decodes dictionary-encoded strings itself, so that a source need not.
     decodes_dictionaries: bool = False
     #: Whether the operator is vectorized for some batches only. If so, the chain tries
@@ -352,6 +359,9 @@ class Operator(ABC, Generic[S]):
 
     def advance_processing_time(self, now_ms: int) -> None:
         """Handle a processing-time timer that is due."""
+
+    def flush(self) -> None:
+        """Emit the output that was held back. See `awaits_flush`."""
 
     def resume(self) -> None:
         """Continue the suspended work."""

@@ -29,22 +29,18 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         super().setup(context, output)
         self._time = EventTime(self.spec.strategy, context.clock, watermarks=not context.batch)
         self.takes_columns = self._time.fields_read is not None
-        self._interval_ms = auto_watermark_interval_ms(context)
+        self._schedule = WatermarkSchedule(context)
         self._functions = CalledFunctions()
 
     def open(self) -> None:
         """Open the watermark strategy's functions and start the periodic watermark timer."""
         times = self.spec.strategy.batch_times
         self._functions.open([] if times is None else times.functions, self.context)
-        if self._interval_ms > 0 and not self._time.silent:
-            self._schedule_timer()
+        if not self._time.silent:
+            self._schedule.start()
 
     def close(self) -> None:
         self._functions.close(self.context)
-
-    def _schedule_timer(self) -> None:
-        self._due_ms = self.context.clock.now_ms() + self._interval_ms
-        self.context.register_timer(self._due_ms)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Assign timestamps, and emit the batch with any per-record watermarks embedded."""
@@ -54,15 +50,21 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
             self.output.emit_status(False)
         self.output.emit(assigned)
         self.output.emit_status(self._time.idle)
+        self.awaits_flush = self._schedule.follows_bursts()
 
     def advance_processing_time(self, now_ms: int) -> None:
+        if self._schedule.is_due():
+            self.flush()
+
+    def flush(self) -> None:
+        """Call the periodic watermark generator."""
         with self.context.user_code():
-            advanced = self._time.periodic(self.context.clock.now_ms() - self._due_ms)
+            advanced = self._time.periodic(self._schedule.late_ms())
         if advanced:
             self.output.emit_status(False)
             self.output.emit_watermark(self._time.watermark)
         self.output.emit_status(self._time.idle)
-        self._schedule_timer()
+        self._schedule.restart()
 
     def process_watermark(self, timestamp_ms: int) -> None:
         """Forward only MAX_WATERMARK, which marks the end of input."""
@@ -89,7 +91,60 @@ class DelayWatermarksOperator(Operator[DelayWatermarksSpec]):
         self.output.emit_watermark(timestamp_ms - delay_ms)
 
 
-def auto_watermark_interval_ms(context: OperatorContext) -> int:
-    """Return the value of `pipeline.auto-watermark-interval` in milliseconds."""
-    interval = Configuration(context.configuration).get(options.AUTO_WATERMARK_INTERVAL)
-    return int(interval.to_millis())
+class WatermarkSchedule:
+    """The times at which an operator calls its periodic watermark generators.
+
+    With pacing, the interval would add to the latency budget. Unless the user has chosen an
+    interval, the generators are therefore also called after each burst of records.
+    """
+
+    def __init__(self, context: OperatorContext) -> None:
+        self._context = context
+        configuration = Configuration(context.configuration)
+        self._interval_ms = configuration.get(options.AUTO_WATERMARK_INTERVAL).to_millis()
+        is_explicit = configuration.contains(options.AUTO_WATERMARK_INTERVAL)
+        self._is_paced = context.task.buffer_timeout_ms > 0 and not is_explicit
+        self._due_ms: int | None = None
+        self._timer_ms = 0
+        self._has_run = False
+
+    def start(self) -> None:
+        """Start the first interval, unless periodic watermarks are disabled."""
+        if self._interval_ms > 0:
+            self._schedule()
+
+    def restart(self) -> None:
+        """Start the next interval after a call of the generators."""
+        self._has_run = True
+        self._schedule()
+
+    def follows_bursts(self) -> bool:
+        """Return whether to call the generators after a burst.
+
+        The first interval is exempt, so that a short job sees the same watermarks as in Flink.
+        """
+        return self._is_paced and self._has_run
+
+    def is_due(self) -> bool:
+        """Return whether the interval has elapsed. Call this whenever a timer fires."""
+        if self._due_ms is None:
+            return False
+        if self._context.clock.now_ms() >= self._due_ms:
+            return True
+        self._ensure_timer(self._due_ms)
+        return False
+
+    def late_ms(self) -> int:
+        """Return the time since the interval elapsed. Timers fire late in a busy task."""
+        assert self._due_ms is not None, "the schedule has not started"
+        return max(0, self._context.clock.now_ms() - self._due_ms)
+
+    def _schedule(self) -> None:
+        self._due_ms = self._context.clock.now_ms() + self._interval_ms
+        self._ensure_timer(self._due_ms)
+
+    def _ensure_timer(self, due_ms: int) -> None:
+        # A timer that has yet to fire registers its successor in `is_due`.
+        if self._context.clock.now_ms() >= self._timer_ms:
+            self._timer_ms = due_ms
+            self._context.register_timer(due_ms)

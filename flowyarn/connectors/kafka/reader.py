@@ -132,6 +132,8 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         make_fetcher: A factory with which tests replace the fetcher thread and its client.
     """
 
+    retains_records = True
+
     def __init__(
         self,
         context: SourceReaderContext,

@@ -1,10 +1,12 @@
 """The operator that runs the vectorized, stateful functions of queries on mini-batches.
 
 A call of such a function has a fixed cost of about half a millisecond. Records are therefore
-processed at once only if the operator has rested for the allowed latency. Otherwise they are
-buffered until that time has passed, the buffer is full, or a barrier arrives. Watermarks wait
-behind buffered records. The function learns the watermark that preceded each record, so buffering
-does not change which records are late.
+processed at once only if the operator has been idle. Otherwise they are buffered until their burst
+has ended (see `pacing.py`), the buffer is full, or a barrier arrives. An explicit latency replaces
+the end of the burst. Watermarks wait behind buffered records.
+
+The function learns the watermark that preceded each record, so buffering does not change which
+records are late.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.functions.function_operator import FunctionOperator
 from flowyarn_engine.operators.functions.runtime_context import StreamingRuntimeContext
 from flowyarn_engine.operators.operator import CheckpointRequest, OperatorContext, Output
+from flowyarn_engine.operators.pacing import next_tick_ms
 from flowyarn_engine.operators.registry import implements
 from flowyarn_engine.state.batch_state import BatchState
 
@@ -61,6 +64,10 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
+        latency_ms = self.spec.latency_ms
+        self._is_paced = latency_ms is None
+        #: The time without records after which the operator is idle. Bursts are one tick apart.
+        self._rest_ms = 2 * context.task.buffer_timeout_ms if latency_ms is None else latency_ms
         self.only_reads = True  # functions receive values that are created from columns
         self.calls_functions = bool(self._function.functions)
         self.takes_columns = not self.calls_functions and self.sorted_input is None
@@ -104,6 +111,7 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
         if is_full or self._has_rested(now_ms):
             self._flush()
         else:
+            self.awaits_flush = self._is_paced
             self._schedule()
 
     def process_sorted(self, batch: RecordBatch, input_index: int) -> None:
@@ -138,6 +146,9 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
             self._timer_ms = None
         self._flush()
 
+    def flush(self) -> None:
+        self._flush()
+
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
         """Process the buffered records, which a snapshot does not contain."""
         if self._buffers:
@@ -159,12 +170,13 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
 
     def _has_rested(self, now_ms: int) -> bool:
         # The second case is a clock that was set back.
-        return not 0 < self._rested_at_ms - now_ms <= self.spec.latency_ms
+        return not 0 < self._rested_at_ms - now_ms <= self._rest_ms
 
     def _flush(self, then: Callable[[], None] | None = None) -> None:
         """Process the buffered records, advance time and forward the watermark."""
         buffers, rows = self._buffers, self._rows
         self._buffers, self._rows, self._bytes = {}, 0, 0
+        self.awaits_flush = False
         now_ms = self.context.clock.now_ms()
         watermark, reached_ms = self._watermark, self._reached_ms(now_ms)
 
@@ -178,7 +190,7 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
         def done() -> None:
             if buffers:
                 end_ms = self.context.clock.now_ms()
-                self._rested_at_ms = end_ms + self.spec.latency_ms
+                self._rested_at_ms = end_ms + self._rest_ms
                 self._rows_max = self.spec.size
                 if (busy_ms := end_ms - now_ms - self._waited_ms) > 0:
                     self._rows_max = min(self._rows_max, int(rows * _FLUSH_MS / busy_ms))
@@ -220,9 +232,15 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
                 last_ms = times_ms[-1][1]
                 yield from self._function.process_batch(side, batch, times_ms)
 
+    def _deadline_ms(self) -> int:
+        """Return the latest time at which the buffered records are processed."""
+        if not self._is_paced:
+            return self._rested_at_ms
+        return next_tick_ms(self.context.clock.now_ms(), self.context.task.buffer_timeout_ms)
+
     def _schedule(self) -> None:
         """Register a timer for the buffered records and for the next processing-time window."""
-        times_ms = [self._rested_at_ms] if self._buffers else []
+        times_ms = [self._deadline_ms()] if self._buffers else []
         if not self._function.in_event_time:
             due_ms = self._function.next_due_ms()
             times_ms += [] if due_ms is None else [due_ms + 1]

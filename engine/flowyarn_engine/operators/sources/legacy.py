@@ -2,7 +2,8 @@
 
 The function pushes records and the task pulls them, with a `Handoff` in between. The function
 appends to the handoff, and the task takes its entire contents as a batch. The handoff is bounded,
-so it backpressures a fast source.
+so it backpressures a fast source. With pacing, the task leaves records in the handoff until the
+next tick, or until the handoff is half full.
 
 A function that tracks a position updates it and emits records while holding
 `ctx.get_checkpoint_lock()`. A barrier acquires the same lock, so a snapshot includes both the
@@ -40,6 +41,7 @@ from flowyarn_engine.operators.operator import (
     PollStatus,
     SourceOperator,
 )
+from flowyarn_engine.operators.pacing import SourcePacer
 from flowyarn_engine.operators.registry import implements
 from flowyarn_engine.state.snapshot import Piece, items_of, items_piece
 
@@ -175,7 +177,7 @@ class Handoff(SourceFunction.SourceContext):
                     self._times = array("q", [NO_TIMESTAMP] * len(rows))
                 self._times.append(timestamp)
             rows.append(element)
-            if len(rows) == 1:
+            if len(rows) == 1 or len(rows) == self.rows_max // 2:
                 self._wake()
 
     def _mark(self, watermark: _Mark) -> None:
@@ -220,6 +222,14 @@ class Handoff(SourceFunction.SourceContext):
             self._wake()
 
     # ----------------------------------------------------------------------- the task's thread
+
+    def is_empty(self) -> bool:
+        """Return whether neither records nor markers are buffered."""
+        return not (self._rows or self._watermarks)
+
+    def is_half_full(self) -> bool:
+        """Return whether the function will soon be blocked unless the task takes the records."""
+        return len(self._rows) >= self.rows_max // 2
 
     def take(self) -> tuple[list[Any], array[int] | None, list[tuple[int, _Mark]]]:
         """Remove and return the buffered rows, their timestamps, and the markers.
@@ -268,6 +278,7 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         """Create the record buffer. The source function's thread is started later, in `open`."""
         super().setup(context, output)
         self._handoff = Handoff(self._wake, self.copy_value)
+        self._pacer = SourcePacer(context)
         self._thread: threading.Thread | None = None
         self._stopped = False
         self._woken = False
@@ -306,6 +317,10 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         done = handoff.done
         if self._stopped and not done:
             done = handoff.hold()
+        if not (done or handoff.is_half_full()):
+            if handoff.is_empty() or self._pacer.waits():
+                return PollStatus.NOTHING
+            self._pacer.end_burst()
         self._emit_all()
         if done:
             if handoff.error is not None:

@@ -1,4 +1,10 @@
-"""The operator for a FLIP-27 source, which polls the reader and snapshots its splits."""
+"""The operator for a FLIP-27 source, which polls the reader and snapshots its splits.
+
+An unbounded source is paced (see `pacing.py`). Its reader is still polled whenever it has records,
+so the reader's own buffers never fill up. The operator collects the small batches of all splits,
+and emits them together when they fill a batch or at the next tick. Collected records precede every
+watermark and barrier.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +15,12 @@ from flowyarn.common.fields import FieldsRead
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.datastream.operator_specs import SourceSpec
-from flowyarn.io.base import InputStatus, Source, SourceReader
+from flowyarn.io.base import Boundedness, InputStatus, Source, SourceReader
 from flowyarn.io.source_reader import SourceReaderBase
+from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn_engine.functions.callables import is_traced
+from flowyarn_engine.network.batch_buffer import BatchBuffer
 from flowyarn_engine.operators.chain_node import ChainOutput
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.non_retryable import restoring
@@ -23,6 +31,7 @@ from flowyarn_engine.operators.operator import (
     PollStatus,
     SourceOperator,
 )
+from flowyarn_engine.operators.pacing import SourcePacer
 from flowyarn_engine.operators.registry import implements
 from flowyarn_engine.operators.results import reuses_objects
 from flowyarn_engine.operators.sources import events
@@ -32,15 +41,11 @@ if TYPE_CHECKING:
     from flowyarn.metrics import MetricGroup
     from flowyarn_engine.operators.sources.alignment import SourceAlignment
     from flowyarn_engine.operators.sources.watermarks import SplitWatermarks
+    from flowyarn_engine.operators.watermarks import WatermarkSchedule
 
 #: The name of the list state that holds splits. Each split is a separate item, so that a restore
 #: can redistribute them.
 SPLITS_STATE = "splits"
-
-_STATUS = {
-    InputStatus.MORE_AVAILABLE: PollStatus.MORE,
-    InputStatus.NOTHING_AVAILABLE: PollStatus.NOTHING,
-}
 
 
 class _ReaderContext:
@@ -131,8 +136,16 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         self._reuses_objects = reuses_objects(context)
         self._watermarks: SplitWatermarks | None = None
         self._has_idle_timeout = False
-        self._interval_ms = 0
-        self._periodic_ms = 0
+        self._schedule: WatermarkSchedule | None = None
+        self._pacer = SourcePacer(context)
+        self._is_paced = False
+        self._collected = BatchBuffer()
+        #: The monotonic time at which collected records are emitted even if the reader has more.
+        self._collected_until_ms = 0.0
+        #: Whether the reader has returned records since the last burst ended.
+        self._is_in_burst = False
+        #: Whether the reader is not polled before the next tick.
+        self._rests = False
         self._alignment: SourceAlignment | None = None
         self._functions = CalledFunctions()
 
@@ -143,6 +156,10 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
     def open(self) -> None:
         """Create the reader, add the restored splits, and start the reader."""
         with self.context.user_code():
+            self._is_paced = (
+                self.context.task.buffer_timeout_ms > 0
+                and self._source.boundedness is not Boundedness.BOUNDED
+            )
             self._open_watermarks()
             timestamp_fields = (
                 frozenset() if self._watermarks is None else self._watermarks.fields_read
@@ -172,7 +189,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         if strategy is None:
             return
         from flowyarn_engine.operators.sources.watermarks import SplitWatermarks
-        from flowyarn_engine.operators.watermarks import auto_watermark_interval_ms
+        from flowyarn_engine.operators.watermarks import WatermarkSchedule
 
         context = self.context
         if strategy.batch_times is not None:
@@ -182,12 +199,10 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         )
         self._has_idle_timeout = strategy.idle_timeout_ms is not None
         self._watermarks.awaits_splits = self._has_idle_timeout
-        self._interval_ms = auto_watermark_interval_ms(context)
         if self._watermarks.silent:
             return
-        if self._interval_ms > 0:
-            self._periodic_ms = context.clock.now_ms() + self._interval_ms
-            context.register_timer(self._periodic_ms)
+        self._schedule = WatermarkSchedule(context)
+        self._schedule.start()
         if strategy.alignment is not None:
             from flowyarn_engine.operators.sources.alignment import SourceAlignment
 
@@ -195,17 +210,20 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
 
     def advance_processing_time(self, now_ms: int) -> None:
         """Run the periodic watermark generation and report progress for watermark alignment."""
-        assert self._watermarks is not None, "timer fired in a source without watermarks"
-        # Read the clock again, because timers fire late in a busy task.
-        now_ms = self.context.clock.now_ms()
-        if 0 < self._periodic_ms <= now_ms:
-            with self.context.user_code():
-                pending = self.pending_splits() if self._has_idle_timeout else ()
-                self._watermarks.periodic(now_ms - self._periodic_ms, pending)
-            self._periodic_ms = now_ms + self._interval_ms
-            self.context.register_timer(self._periodic_ms)
+        if self._schedule is not None and self._schedule.is_due():
+            self._generate_watermarks()
         if self._alignment is not None:
-            self._alignment.report(now_ms)
+            # Read the clock again, because timers fire late in a busy task.
+            self._alignment.report(self.context.clock.now_ms())
+
+    def _generate_watermarks(self) -> None:
+        assert self._watermarks is not None and self._schedule is not None, "no watermarks"
+        late_ms = self._schedule.late_ms()
+        self._emit_collected()
+        with self.context.user_code():
+            pending = self.pending_splits() if self._has_idle_timeout else ()
+            self._watermarks.periodic(late_ms, pending)
+        self._schedule.restart()
 
     def pending_splits(self) -> frozenset[str]:
         """Return the IDs of the splits that have unread records. Runs user code."""
@@ -216,37 +234,97 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         assert reader is not None, "polled before open"
         if self._stopped:
             return self._end()
+        if self._rests and self._pacer.waits():
+            return PollStatus.NOTHING
+        self._rests = False
         if self._alignment is not None and self._alignment.waits(reader):
+            self._on_drained(reader)
             return PollStatus.NOTHING
         with self.context.user_code():
             polled = reader.poll_next(max_rows)
-            if polled is InputStatus.END_OF_INPUT:
-                return self._end()
-            if isinstance(polled, InputStatus):
-                return _STATUS[polled]
-            batch = polled.batch
+            batch = None if isinstance(polled, InputStatus) else polled.batch
             if self._watermarks is not None and batch is not None:
+                assert not isinstance(polled, InputStatus), "a status has no batch"
                 if polled.splits:
                     batch = self._watermarks.stamp_all(polled.splits, batch)
                 else:
                     batch = self._watermarks.stamp(polled.split_id, batch)
+        if polled is InputStatus.END_OF_INPUT:
+            return self._end()
+        if polled is InputStatus.NOTHING_AVAILABLE:
+            self._on_drained(reader)
+            return PollStatus.NOTHING
         if batch is not None:
             # A user-defined reader may reuse its record objects, so copy them unless object reuse
             # is enabled.
-            self.output.emit(batch if self._reuses_objects else batch.own_records())
+            self._collect(batch if self._reuses_objects else batch.own_records(), max_rows)
+        if self._collected and self.context.clock.monotonic_ms() >= self._collected_until_ms:
+            self._emit_collected()
+        if isinstance(polled, InputStatus):
+            return PollStatus.MORE
         if polled.side is not None:
+            self._emit_collected()
             self.output.emit_side(*polled.side)
         if self._watermarks is not None:
             if polled.finished:
+                self._emit_collected()
                 with self.context.user_code():
                     reached_ms = self._watermarks.finished(polled.split_id)
                 if reached_ms != NO_TIMESTAMP:
                     self.context.send_event(events.encode_time(events.SPLIT_WATERMARK, reached_ms))
-            else:
+            elif not self._collected:
                 self._watermarks.emit()
         return PollStatus.MORE
 
+    def _collect(self, batch: RecordBatch, max_rows: int) -> None:
+        """Add a batch to the collected records, and emit them unless they may wait."""
+        is_first = not self._is_in_burst and self._pacer.is_idle()
+        self._is_in_burst = self._is_paced
+        if is_first or not self._is_paced or not 0 < 2 * len(batch) < max_rows:
+            self._emit_batches()
+            self.output.emit(batch)
+            return
+        if not self._collected:
+            timeout_ms = self.context.task.buffer_timeout_ms
+            self._collected_until_ms = self.context.clock.monotonic_ms() + timeout_ms
+        if self._collected.add(batch, max_rows):
+            self._emit_batches()
+
+    def _on_drained(self, reader: SourceReader[Any]) -> None:
+        """End the current burst, unless it has to wait for the next tick."""
+        if not self._is_in_burst:
+            return
+        if not self._pacer.waits():
+            self._is_in_burst = False
+            self._pacer.end_burst()
+            self._emit_collected()
+            if self._schedule is not None and self._schedule.follows_bursts():
+                self._generate_watermarks()
+        if reader.retains_records:
+            with self.context.user_code():
+                self._rests = not self.pending_splits() and self._pacer.waits()
+
+    def _emit_collected(self) -> None:
+        """Emit the collected records, and the watermark that they have advanced."""
+        if self._collected:
+            self._emit_batches()
+            if self._watermarks is not None:
+                self._watermarks.emit()
+
+    def _emit_batches(self) -> None:
+        if self._collected:
+            batches, watermark = self._collected.take()
+            for batch in batches:
+                self.output.emit(batch)
+            if watermark is not None:
+                self.output.emit_watermark(watermark)
+
+    def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
+        """Emit the collected records, because the reader's position is after them."""
+        self._emit_collected()
+
     def _end(self) -> str:
+        self._emit_collected()
         if self._alignment is not None:
             self._alignment.end()
         return PollStatus.END
@@ -256,6 +334,8 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         reader = self._reader
         assert reader is not None, "event received before open"
         kind, body = events.decode(payload)
+        self._emit_collected()
+        self._rests = False
         if kind == events.LIMIT:
             if self._alignment is not None:
                 self._alignment.limit_ms = events.decode_time(body)

@@ -53,11 +53,13 @@ class SingleRecordBudget:
         max_s: The maximum budget in seconds. 0 disables single-record mode.
     """
 
-    __slots__ = ("_credit_s", "_most_s")
+    __slots__ = ("_credit_s", "_most_s", "_rows")
 
     def __init__(self, initial_s: float = 0.0, max_s: float = 0.0) -> None:
         self._credit_s = initial_s
         self._most_s = max_s
+        #: The number of records since the last pause.
+        self._rows = 0
 
     @classmethod
     def for_task(cls, operators: Iterable[Operator[Any]], batch: bool) -> SingleRecordBudget:
@@ -79,11 +81,17 @@ class SingleRecordBudget:
 
     def on_idle(self, seconds: float) -> None:
         """Increase the budget after the task's thread was idle for `seconds`."""
-        if seconds >= PAUSE_S:
+        if seconds < PAUSE_S:
+            return
+        # With pacing, a fast stream has pauses too. The load is low only if there was time for a
+        # pause after every record.
+        rows, self._rows = self._rows, 0
+        if seconds >= rows * PAUSE_S:
             self._credit_s = min(self._credit_s + PAUSE_SHARE * seconds, self._most_s)
 
     def on_call(self, rows: int, seconds: float) -> None:
         """Update the budget after a call that processed `rows` records in `seconds`."""
+        self._rows += rows
         if seconds >= rows * SLOW_S or seconds >= LATE_S:
             self._credit_s = min(self._credit_s + SLOW_SHARE * seconds, self._most_s)
         if self._credit_s > 0:

@@ -21,7 +21,8 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from math import inf
+from typing import Final, Protocol
 
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch, join
 from flowyarn.system.clock import Clock
@@ -53,6 +54,10 @@ from flowyarn_engine.taskmanager.task.watermark_valve import (
     Progress,
     WatermarkValve,
 )
+
+#: The share of the buffer timeout for which a task waits for the rest of a burst. Each producer
+#: sends its part separately, and passing on each part would multiply the batches at every shuffle.
+BURST_WAIT_SHARE: Final = 0.02
 
 
 class BarrierHandler(Protocol):
@@ -156,6 +161,9 @@ class Task:
             self._open_channels.setdefault(input_index, set()).add(channel)
         self._source = chain.source is not None
         self.operator_ids = frozenset(chain.operators)
+        #: The monotonic times at which `pass_on` will next emit output, and at which it last did.
+        self._burst_end_ms: float | None = None
+        self._passed_on_ms = -inf
 
     @property
     def single_record_mode(self) -> bool:
@@ -213,6 +221,7 @@ class Task:
         self.work.paused()
         self.times.paused(time.perf_counter(), outcome)
         if outcome is Outcome.BLOCKED:
+            self._burst_end_ms = None
             for partition in self.partitions:
                 partition.check_connections()
         return outcome
@@ -588,34 +597,43 @@ class Task:
 
     # -------------------------------------------------------------------------------- output
 
-    def flush(self) -> None:
-        """Flush all partitions. Called when the task is idle or its loop makes no progress.
+    def pass_on(self, is_thread_idle: bool) -> bool:
+        """Emit the buffered output of a task that has run out of input, once its burst has ended.
 
-        A partition that was flushed very recently may postpone sending.
+        Args:
+            is_thread_idle: Whether the other tasks of the thread have no work either. Otherwise
+                operators keep buffering, because large batches matter most under load.
+
+        Returns:
+            Whether operators were called, which may have left work for the next time slice.
         """
-        for partition in self.partitions:
-            partition.flush()
+        flushes_chain = is_thread_idle and self.chain.awaits_flush and self.quiescent()
+        end_ms, self._burst_end_ms = self._burst_end_ms, None
+        if not flushes_chain and self.next_flush_ms() is None:
+            return False
+        now_ms, timeout_ms = self._clock.monotonic_ms(), self.info.buffer_timeout_ms
+        if end_ms is None:
+            was_idle = now_ms - self._passed_on_ms >= 2 * timeout_ms
+            end_ms = now_ms if was_idle or self._source else now_ms + BURST_WAIT_SHARE * timeout_ms
+        if now_ms < end_ms:
+            self._burst_end_ms = end_ms
+            return False
+        self._passed_on_ms = now_ms
+        if flushes_chain:
+            self.chain.flush()
+        self.flush_due(inf)
+        return flushes_chain
 
-    def flush_due(self, now_ms: float) -> None:
-        """Flush the partitions whose buffer timeout has expired."""
-        for partition in self.partitions:
-            due = partition.next_flush_ms()
-            if due is not None and due <= now_ms:
-                partition.flush()
-
-    def flush_ahead(self, until_ms: float) -> None:
-        """Flush now the partitions whose buffer timeout expires by `until_ms` (monotonic).
-
-        The thread may be busy until that time and could not flush them punctually.
-        """
+    def flush_due(self, until_ms: float) -> None:
+        """Flush the partitions whose buffer timeout expires by `until_ms` (monotonic)."""
         for partition in self.partitions:
             due = partition.next_flush_ms()
             if due is not None and due <= until_ms:
-                partition.flush(until_ms)
+                partition.flush()
 
     def next_flush_ms(self) -> float | None:
         """Return the monotonic time of the next due flush, or None if no flush is scheduled."""
-        earliest: float | None = None
+        earliest = self._burst_end_ms
         for partition in self.partitions:
             due = partition.next_flush_ms()
             if due is not None and (earliest is None or due < earliest):

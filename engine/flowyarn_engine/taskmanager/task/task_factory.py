@@ -21,6 +21,7 @@ from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.graph.job_graph_pb2 import JobEdge, OperatorDescriptor
 from flowyarn_engine.graph.rehearsal import REHEARSED
 from flowyarn_engine.network.elements import InputGate, ResultPartition
+from flowyarn_engine.network.result_partition import NO_TIMEOUT
 from flowyarn_engine.operators.chain import Chain, PartitionBinding
 from flowyarn_engine.operators.operator import OperatorContext, TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -85,7 +86,16 @@ def task_info(job: pb.JobInformation, deployment: pb.TaskDeployment) -> TaskInfo
         and not deployment.checkpointing.on_demand,
         restored_checkpoint_id=None if restored is None else restored.checkpoint_id,
         restored_watermark=None if timed is None else timed.watermark,
+        buffer_timeout_ms=_buffer_timeout_ms(job, deployment),
     )
+
+
+def _buffer_timeout_ms(job: pb.JobInformation, deployment: pb.TaskDeployment) -> int:
+    """Return the job's buffer timeout, or the shorter timeout of one of the task's outputs."""
+    outputs = {partition.edge for partition in deployment.partitions}
+    timeouts_ms = [edge.buffer_timeout_ms for edge in deployment.edges if edge.index in outputs]
+    job_ms = Configuration(dict(job.configuration)).get(options.BUFFER_TIMEOUT).to_millis()
+    return min([job_ms, *[timeout_ms for timeout_ms in timeouts_ms if timeout_ms != NO_TIMEOUT]])
 
 
 class TaskFactory:

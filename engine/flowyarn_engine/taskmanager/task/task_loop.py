@@ -216,9 +216,7 @@ class TaskLoop:
         if now_ms >= self._metrics_due_ms:
             self._report_metrics(now_ms)
         for entry in self._running[:]:
-            assert entry.task is not None, "a running entry has a task"
-            if entry.outcome is Outcome.IDLE or not progress:
-                self._call_in_task(entry, entry.task.flush)
+            progress |= self._flush(entry, not progress)
         if self._takes_checkpoints:
             progress |= self._write_state(progress)
         current.task = None  # network activity belongs to no task
@@ -252,7 +250,7 @@ class TaskLoop:
             if expected_slice_ms > WAITS_MS:
                 for other in self._running:
                     assert other.task is not None, "a running entry has a task"
-                    other.task.flush_ahead(started_ms + expected_slice_ms)
+                    other.task.flush_due(started_ms + expected_slice_ms)
             outcome = task.run_slice(started_ms + self._turn_ms)
             now_ms = self._clock.monotonic_ms()
             entry.slice_ms = now_ms - started_ms
@@ -261,7 +259,7 @@ class TaskLoop:
             # tasks receive it in this loop iteration.
             if task.single_record_mode:
                 entry.after_ms = now_ms + DOWNSTREAM_WAIT_MS_MAX
-                task.flush_ahead(inf)
+                task.flush_due(inf)
             else:
                 task.flush_due(now_ms + entry.slice_ms)
             if entry.held_back:
@@ -276,6 +274,20 @@ class TaskLoop:
         # There is no need to check for new input here. Input that arrived during the time slice has
         # already woken the mailbox, so the loop will not sleep.
         return outcome is Outcome.MORE or (bool(entry.waiting) and task.quiescent())
+
+    def _flush(self, entry: _Entry, is_thread_idle: bool) -> bool:
+        """Emit the buffered output of a waiting task, and return whether more work may be ready."""
+        task = entry.task
+        assert task is not None, "a running entry has a task"
+        current.task = entry.info
+        try:
+            if entry.outcome is Outcome.IDLE:
+                return task.pass_on(is_thread_idle)
+            if is_thread_idle:
+                task.flush_due(inf)
+        except BaseException as error:
+            self._on_error(entry, error)
+        return False
 
     def _downstream_busy(self, entry: _Entry) -> bool:
         """Return whether any task that runs after this one in the loop has more work ready.

@@ -67,7 +67,6 @@ class Fixture:
             create_partitioner(spec, channels),
             channels,
             buffer_timeout_ms=timeout_ms,
-            idle_linger_ms=0.5,
             clock=self.clock,
         )
         self.sinks = [FakeSink() for _ in range(channels)]
@@ -128,31 +127,6 @@ def test_buffer_timeout_starts_at_first_record() -> None:
     clock.advance(40)
     partition.flush()
     assert fixture.sinks[0].records() == [[1, 2]] and partition.next_flush_ms() is None
-
-
-def test_flushes_requested_by_an_idle_task_are_rate_limited() -> None:
-    fixture = Fixture().attach()
-    partition, clock = fixture.partition, fixture.clock
-    partition.emit(rows(1))
-    partition.flush()
-    assert fixture.sinks[0].records() == [[1]], "the first flush is immediate"
-    partition.emit(rows(2))
-    partition.flush()
-    assert fixture.sinks[0].records() == [[1]]
-    assert partition.next_flush_ms() == 1_000_000.5
-    partition.emit(rows(3))
-    clock.advance(1)
-    partition.flush()
-    assert fixture.sinks[0].records() == [[1], [2, 3]]
-
-
-def test_flushes_are_not_rate_limited_when_the_task_is_about_to_make_a_long_call() -> None:
-    fixture = Fixture().attach()
-    partition = fixture.partition
-    for number in (1, 2):
-        partition.emit(rows(number))
-        partition.flush(until_ms=1_000_250)
-    assert fixture.sinks[0].records() == [[1], [2]]
 
 
 def test_zero_buffer_timeout_sends_immediately() -> None:

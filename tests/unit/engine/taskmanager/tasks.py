@@ -95,7 +95,7 @@ class Partition:
     def batch_rows(self) -> int:
         return self.takes
 
-    def flush(self, until_ms: float = 0.0) -> None: ...
+    def flush(self) -> None: ...
     def next_flush_ms(self) -> float | None:
         return None
 

@@ -362,7 +362,7 @@ def test_other_tasks_on_the_thread_flush_their_output_before_a_blocking_function
     harness.loop._clock = clock = ManualClock(1000)
     due: list[float] = []
     entry.task.run_slice = lambda _: clock.advance(250) or Outcome.MORE  # type: ignore[method-assign]
-    running.task.flush_ahead = due.append  # type: ignore[method-assign]
+    running.task.flush_due = due.append  # type: ignore[method-assign]
     harness.loop._run_task(entry)
     assert due == [], "the function is not yet known to block"
     harness.loop._run_task(entry)

@@ -1,0 +1,368 @@
+"""Tests for pacing, with real tasks and channels in a task loop that sleeps on a manual clock."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from math import ceil
+from typing import Any
+
+import pytest
+
+from flowyarn.common import Duration, WatermarkStrategy
+from flowyarn.datastream.functions import SourceFunction
+from flowyarn.datastream.operator_specs import (
+    BatchFunctionSpec,
+    FunctionFacts,
+    LegacySourceSpec,
+    MapSpec,
+    OperatorBlob,
+    OperatorSpec,
+    SourceSpec,
+    TimestampsAndWatermarksSpec,
+)
+from flowyarn.datastream.transformations import FieldKey
+from flowyarn.io.base import Boundedness, InputStatus, Source, SourceReader, SplitBatch
+from flowyarn.records.batch import RecordBatch
+from flowyarn.records.data_types import DataTypes
+from flowyarn.system import cloudpickle_io
+from flowyarn.system.clock import ManualClock
+from flowyarn.table.runtime.operators.changelog import ChangelogSpec
+from flowyarn.table.runtime.stateful.function import Input, Signature
+from flowyarn.table.runtime.stateful.top_n import FirstRows, Ranks
+from flowyarn_engine.graph import job_graph_pb2 as jg
+from flowyarn_engine.network.connect import DataPlane
+from flowyarn_engine.operators.operator import CheckpointRequest
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
+from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
+from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
+
+TIMEOUT = "execution.buffer-timeout.interval"
+#: Batch sizes otherwise depend on the machine's speed.
+FIXED_SIZES = {
+    "task.time-slice": "1 h",
+    "taskmanager.network.memory.buffer-debloat.enabled": "false",
+}
+WATERMARKS = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(
+    lambda record, _: record[0]
+)
+
+
+class Reader(SourceReader[Any]):
+    """A reader that returns the queued batches one by one."""
+
+    def __init__(self) -> None:
+        self.batches: deque[SplitBatch] = deque()
+        self.lagging_splits: list[str] = []
+        self.has_ended = False
+
+    def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
+        if self.batches:
+            return self.batches.popleft()
+        return InputStatus.END_OF_INPUT if self.has_ended else InputStatus.NOTHING_AVAILABLE
+
+    def pending_splits(self) -> list[str]:
+        return self.lagging_splits
+
+    def add_splits(self, splits: Sequence[Any]) -> None: ...
+    def notify_no_more_splits(self) -> None: ...
+    def snapshot_state(self, checkpoint_id: int) -> list[Any]:
+        return []
+
+
+class QueueSource(Source):
+    def __init__(self, boundedness: Boundedness = Boundedness.CONTINUOUS_UNBOUNDED) -> None:
+        self.boundedness = boundedness
+
+    def create_enumerator(self, *_: Any) -> Any:
+        raise AssertionError("the tests have no coordinator")
+
+    def create_reader(self, context: Any) -> Reader:
+        return Reader()
+
+
+class Silent(SourceFunction):
+    """A function whose records the test adds to the handoff."""
+
+    def run(self, ctx: Any) -> None:
+        with ctx._room:
+            ctx._room.wait_for(lambda: ctx._closed)
+
+    def cancel(self) -> None: ...
+
+
+class Pipeline:
+    """One task per operator, followed by a task that records the batches that it receives.
+
+    A record is a tuple that starts with the time at which it was sent.
+    """
+
+    def __init__(
+        self, specs: Sequence[OperatorSpec], options: dict[str, str], edge_timeout_ms: int | None
+    ) -> None:
+        self.clock = clock = ManualClock(1_000_000)
+        self.batches: list[tuple[int, list[Any]]] = []
+        self._is_woken, self._until_ms = False, 0
+        job = pb.JobInformation(job_id="job", configuration=FIXED_SIZES | options)
+        if edge_timeout_ms is None:
+            edge_timeout_ms = int(options.get(TIMEOUT, "100"))
+        specs = [*specs, MapSpec(function=lambda record: record)]
+        blobs, deployments = {}, []
+        for index, spec in enumerate(specs):
+            keys = (FieldKey((0,)),) if isinstance(spec, BatchFunctionSpec) else ()
+            blob = OperatorBlob(spec=spec, keys=keys, facts=FunctionFacts(only_reads=True))
+            name = str(index)
+            blobs[name] = cloudpickle_io.dumps(blob, "a spec")
+            vertex = jg.JobVertex(id=name, parallelism=1, max_parallelism=128)
+            vertex.operators.add(id=name, blob=name, parent=-1)
+            deployment = pb.TaskDeployment(attempt=pb.ExecutionAttempt(id=name), vertex=vertex)
+            for edge in (index - 1, index):
+                deployment.edges.add(
+                    index=edge, partitioner=jg.REBALANCE, buffer_timeout_ms=edge_timeout_ms
+                )
+            if index:
+                deployment.gates.add(edge=index - 1, producer_parallelism=1)
+            if index < len(specs) - 1:
+                deployment.partitions.add(edge=index, num_channels=1)
+            deployments.append(deployment)
+        self.plane = DataPlane(pb.StartSlot(job=job, in_process=True), print, clock)
+        factory = TaskFactory(job, blobs.__getitem__, self.plane, {}, clock)
+        mailbox = SlotMailbox(self)  # type: ignore[arg-type]
+        self.loop = TaskLoop(factory, self._check, mailbox, lambda: None, clock)
+        self.loop.deliver(pb.ToSlot(deploy_tasks=pb.DeployTasks(tasks=deployments)))
+        self.advance(0)
+        self.chains = [entry.task.chain for entry in self.loop._running if entry.task]
+        self.source: Any = self.chains[0].source
+        (sink,) = self.chains[-1].operators.values()
+        sink.process_batch = self._receive  # type: ignore[method-assign]
+
+    def _check(self, message: pb.FromSlot) -> None:
+        assert message.task_state.state != pb.FAILED, message.task_state.failure
+
+    def _receive(self, batch: RecordBatch, input_index: int = 0) -> None:
+        self.batches.append((self.clock.now_ms(), list(batch.rows())))
+
+    def wake(self) -> None:
+        self._is_woken = True
+
+    def run(self, timeout_s: float) -> None:
+        """Sleep on behalf of the task loop."""
+        if self._is_woken or not timeout_s:
+            self._is_woken = False
+            return
+        left_ms = self._until_ms - self.clock.now_ms()
+        sleep_ms = ceil(round(timeout_s * 1000, 6))
+        self._is_done = sleep_ms > left_ms
+        self.clock.advance(min(sleep_ms, left_ms))
+
+    def advance(self, duration_ms: int) -> None:
+        self._until_ms, self._is_done = self.clock.now_ms() + duration_ms, False
+        while not self._is_done:
+            self.loop._turn()
+
+    def send(self, count: int = 1, split_id: str = "a") -> None:
+        records = [(self.clock.now_ms(),)] * count
+        if isinstance(self.source.spec, LegacySourceSpec):
+            self.source._handoff.collect_all(records)
+        else:
+            self.source._reader.batches.append(SplitBatch(split_id, RecordBatch.from_rows(records)))
+        self.advance(0)
+
+    def stream(self, duration_ms: int) -> None:
+        """Send a record every 5 ms, to two splits in turn."""
+        for index in range(duration_ms // 5):
+            self.send(split_id="ab"[index % 2])
+            self.advance(5)
+
+    @property
+    def latencies_ms(self) -> list[int]:
+        return [now_ms - record[0] for now_ms, records in self.batches for record in records]
+
+
+@contextmanager
+def running(
+    *specs: OperatorSpec, options: dict[str, str] | None = None, edge_timeout_ms: int | None = None
+) -> Iterator[Pipeline]:
+    """Start a pipeline whose batch sizes have grown, and which has since been idle."""
+    pipeline = Pipeline(specs, options or {}, edge_timeout_ms)
+    try:
+        for _ in range(5):
+            pipeline.send(1024, "a")
+            pipeline.send(1024, "b")
+        pipeline.advance(1000)
+        pipeline.batches.clear()
+        yield pipeline
+    finally:
+        pipeline.loop.deliver(pb.ToSlot(shutdown=pb.Shutdown()))
+        pipeline.loop.run()
+        pipeline.plane.close()
+
+
+def mini_batches(latency_ms: int | None = None) -> BatchFunctionSpec:
+    """Return a SQL operator that forwards every row."""
+    types = [DataTypes.BIGINT()]
+    signature = Signature([Input(types, [0], False)], types, ChangelogSpec())
+    return BatchFunctionSpec(
+        function=FirstRows(signature, Ranks(())), latency_ms=latency_ms, size=10_000
+    )
+
+
+READER = SourceSpec(source=QueueSource())
+FORWARD = MapSpec(function=lambda record: record)
+each_source = pytest.mark.parametrize(
+    "source", [READER, LegacySourceSpec(function=Silent())], ids=["reader", "function"]
+)
+
+
+@each_source
+def test_idle_job_processes_a_record_at_once(source: OperatorSpec) -> None:
+    with running(source, FORWARD, mini_batches(), mini_batches()) as pipeline:
+        for _ in range(3):
+            pipeline.advance(237)
+            pipeline.send()
+        assert pipeline.latencies_ms == [0, 0, 0]
+
+
+@each_source
+@pytest.mark.parametrize("stage", [FORWARD, mini_batches()], ids=["map", "sql"])
+def test_five_exchanges_share_one_budget(source: OperatorSpec, stage: OperatorSpec) -> None:
+    with running(source, *[stage] * 5) as pipeline:
+        pipeline.stream(500)
+        pipeline.advance(15)
+        assert [len(records) for _, records in pipeline.batches] == [1, 19, 20, 20, 20, 20]
+        assert 100 <= max(pipeline.latencies_ms) <= 110
+
+
+def test_bursts_follow_the_wall_clock() -> None:
+    with running(READER) as pipeline:
+        pipeline.advance(37)
+        pipeline.stream(300)
+        assert [now_ms % 100 for now_ms, _ in pipeline.batches] == [37, 0, 0, 0]
+
+
+@each_source
+def test_zero_timeout_disables_pacing(source: OperatorSpec) -> None:
+    with running(source, FORWARD, mini_batches(), options={TIMEOUT: "0"}) as pipeline:
+        pipeline.stream(50)
+        assert pipeline.latencies_ms == [0] * 10
+
+
+def test_zero_timeout_of_an_output_disables_pacing_of_its_source() -> None:
+    with running(READER, edge_timeout_ms=0) as pipeline:
+        pipeline.stream(50)
+        assert pipeline.latencies_ms == [0] * 10
+
+
+def test_disabled_timeout_sends_only_full_batches() -> None:
+    with running(READER, edge_timeout_ms=-1) as pipeline:
+        pipeline.stream(300)
+        assert max(pipeline.latencies_ms, default=1000) >= 1000, "only records of the warm-up"
+
+
+def test_bounded_source_is_not_paced() -> None:
+    with running(SourceSpec(source=QueueSource(Boundedness.BOUNDED))) as pipeline:
+        pipeline.stream(50)
+        assert pipeline.latencies_ms == [0] * 10
+
+
+def test_explicit_mini_batch_latency_applies() -> None:
+    with running(READER, mini_batches(300)) as pipeline:
+        pipeline.stream(700)
+        assert [now_ms % 1000 for now_ms, _ in pipeline.batches] == [0, 301, 602]
+
+
+def test_task_waits_for_the_rest_of_a_burst() -> None:
+    with running(SourceSpec(source=QueueSource(Boundedness.BOUNDED)), mini_batches()) as pipeline:
+        pipeline.send()
+        pipeline.advance(110)
+        for _ in range(2):
+            pipeline.send()
+            pipeline.advance(1)
+        assert pipeline.latencies_ms == [0, 2, 1]
+
+
+@each_source
+def test_full_batch_does_not_wait_for_the_tick(source: OperatorSpec) -> None:
+    with running(source) as pipeline:
+        pipeline.send()
+        for _ in range(3):
+            pipeline.send(1024)
+        assert pipeline.latencies_ms == [0] * 3073
+
+
+def test_reader_is_emptied_between_ticks() -> None:
+    with running(READER) as pipeline:
+        pipeline.stream(50)
+        assert not pipeline.source._reader.batches and len(pipeline.batches) == 1
+
+
+@pytest.mark.parametrize(("lagging_splits", "unread"), [([], 9), (["a"], 0)])
+def test_reader_that_retains_records_rests_unless_it_lags(
+    lagging_splits: list[str], unread: int
+) -> None:
+    with running(READER) as pipeline:
+        reader = pipeline.source._reader
+        reader.retains_records, reader.lagging_splits = True, lagging_splits
+        pipeline.stream(50)
+        assert len(reader.batches) == unread
+        pipeline.advance(50)
+        assert [len(records) for _, records in pipeline.batches] == [1, 9]
+
+
+@each_source
+def test_barrier_follows_the_waiting_records_at_once(source: OperatorSpec) -> None:
+    with running(source) as pipeline:
+        pipeline.stream(50)
+        request = CheckpointRequest(1, 0)
+        assert pipeline.chains[0].prepare_barrier(request)
+        pipeline.chains[0].snapshot(request)
+        pipeline.advance(0)
+        assert len(pipeline.latencies_ms) == 10
+
+
+def test_end_of_input_does_not_wait_for_the_tick() -> None:
+    with running(READER, mini_batches()) as pipeline:
+        pipeline.stream(50)
+        pipeline.source._reader.has_ended = True
+        pipeline.advance(0)
+        assert len(pipeline.latencies_ms) == 10 and not pipeline.loop.attempt_ids()
+
+
+each_generator = pytest.mark.parametrize(
+    "specs",
+    [
+        [SourceSpec(source=QueueSource(), watermark_strategy=WATERMARKS)],
+        [READER, TimestampsAndWatermarksSpec(strategy=WATERMARKS)],
+    ],
+    ids=["source", "operator"],
+)
+
+
+@each_generator
+def test_watermark_follows_each_burst(specs: list[OperatorSpec]) -> None:
+    with running(*specs) as pipeline:
+        for _ in range(4):
+            pipeline.stream(100)
+            pipeline.advance(5)
+            assert pipeline.clock.now_ms() % 100 < 25
+            assert pipeline.clock.now_ms() - pipeline.chains[-1].output_watermark()[0] < 50
+
+
+@each_generator
+def test_explicit_watermark_interval_applies(specs: list[OperatorSpec]) -> None:
+    with running(*specs, options={"pipeline.auto-watermark-interval": "700 ms"}) as pipeline:
+        before = pipeline.chains[-1].output_watermark()
+        pipeline.stream(350)
+        assert pipeline.chains[-1].output_watermark() == before
+
+
+def test_watermark_never_overtakes_collected_records() -> None:
+    strategy = WATERMARKS.with_idleness(Duration.of_millis(20))
+    source = SourceSpec(source=QueueSource(), watermark_strategy=strategy)
+    with running(source, options={"pipeline.auto-watermark-interval": "7 ms"}) as pipeline:
+        for _ in range(40):
+            pipeline.stream(10)
+            watermark, is_idle = pipeline.chains[-1].output_watermark()
+            assert watermark < pipeline.batches[-1][1][-1][0] and not is_idle

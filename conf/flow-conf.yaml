@@ -36,7 +36,7 @@ taskmanager.bind-host: 127.0.0.1
 
 parallelism.default: 1
 
-# Maximum time that a record waits for its batch to fill while its task is busy.
+# Time for which sources collect records to save CPU time. 0 selects the lowest latency.
 # execution.buffer-timeout.interval: 100 ms
 
 # Maximum time that a job waits for free slots before it fails. A streaming job that has already

@@ -193,6 +193,9 @@ class EnvironmentSettings:
     def set_buffer_timeout(self, timeout_millis: int) -> Self:
         """Set the maximum time that records are buffered before they are sent downstream.
 
+        The timeout is the latency budget of the whole job. Unbounded sources collect records for up
+        to this time, which saves CPU time.
+
         Args:
             timeout_millis: The timeout in milliseconds. 0 sends records immediately, and -1 sends
                 only full batches.

@@ -9,32 +9,37 @@ import json
 import sys
 import tempfile
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
 from benchmarks import measure
 from benchmarks.options import Options
 from benchmarks.results import FLOWYARN, Series
+from flowyarn.config.options import BUFFER_TIMEOUT
 
 
 def run(options: Options) -> Iterator[Series]:
-    """Measure the latency in milliseconds and the cores in use at two rates."""
+    """Measure the latency in milliseconds and the cores in use at two rates and timeouts."""
     seconds = 1 if options.quick else 6
-    for rate in map(int, options.cases(["1000", "20000"]) if options.includes(FLOWYARN) else ()):
+    rates = map(int, options.cases(["1000", "20000"]) if options.includes(FLOWYARN) else ())
+    for rate, timeout_ms in product(rates, (BUFFER_TIMEOUT.default.to_millis(), 0)):
         values: dict[str, list[float]] = {"p50": [], "p99": [], "cores": []}
         for _ in range(options.rounds):
-            startup_s = _run_job(rate, 0)[1]
-            latencies, cpu_s = _run_job(rate, seconds)
+            startup_s = _run_job(rate, 0, timeout_ms)[1]
+            latencies, cpu_s = _run_job(rate, seconds, timeout_ms)
             assert len(latencies) == rate * seconds, len(latencies)
             steady = sorted(latencies[len(latencies) * 4 // 10 :])
             values["p50"].append(steady[len(steady) // 2] / 1e6)
             values["p99"].append(steady[len(steady) * 99 // 100] / 1e6)
             values["cores"].append((cpu_s - startup_s) / seconds)
-        yield Series(f"{rate:,} records per second", FLOWYARN, values)
+        setting = f"buffer timeout {timeout_ms} ms" + (" (default)" if timeout_ms else "")
+        yield Series(f"{rate:,} records per second, {setting}", FLOWYARN, values)
 
 
-def _run_job(rate: int, seconds: int) -> tuple[list[int], float]:
+def _run_job(rate: int, seconds: int, timeout_ms: int) -> tuple[list[int], float]:
     """Return the latencies in nanoseconds and the CPU seconds of one job."""
     with tempfile.NamedTemporaryFile() as result:
         program = Path(__file__).with_name("job.py")
-        cost = measure.run([sys.executable, program, str(rate), str(seconds), result.name])
+        arguments = [str(rate), str(seconds), str(timeout_ms), result.name]
+        cost = measure.run([sys.executable, program, *arguments])
         return json.loads(result.read() or "[]"), cost.cpu_s

@@ -1,4 +1,4 @@
-"""The job of the `latency` suite. Usage: job.py RATE SECONDS RESULT_FILE.
+"""The job of the `latency` suite. Usage: job.py RATE SECONDS BUFFER_TIMEOUT_MS RESULT_FILE.
 
 Record i is scheduled at start + i/rate. Its latency is measured from that time to the sink's
 `invoke`, so that source lag is included. A running sum does not preserve timestamps, so the values
@@ -22,7 +22,7 @@ MIN_SLEEP_S = 0.0005
 START_DELAY_S = 1.0
 
 
-def execute(rate: int, seconds: float, result: Path) -> None:
+def execute(rate: int, seconds: float, buffer_timeout_ms: int, result: Path) -> None:
     """Run the job, and write the latency of each record in nanoseconds as a JSON list."""
 
     class Paced(SourceFunction):
@@ -56,6 +56,7 @@ def execute(rate: int, seconds: float, result: Path) -> None:
                 json.dump(self.latencies, file)
 
     env = StreamExecutionEnvironment.create_local_environment(1)
+    env.set_buffer_timeout(buffer_timeout_ms)
     pair = Types.TUPLE([Types.LONG(), Types.LONG()])
     source = env.add_source(Paced(), type_info=pair)
     mapped = source.map(lambda record: (record[0], record[1]), output_type=pair)
@@ -66,4 +67,4 @@ def execute(rate: int, seconds: float, result: Path) -> None:
 
 
 if __name__ == "__main__":
-    execute(int(sys.argv[1]), float(sys.argv[2]), Path(sys.argv[3]))
+    execute(int(sys.argv[1]), float(sys.argv[2]), int(sys.argv[3]), Path(sys.argv[4]))

@@ -9,14 +9,14 @@ watermark and barrier.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.fields import FieldsRead
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.datastream.operator_specs import SourceSpec
 from flowyarn.io.base import Boundedness, InputStatus, Source, SourceReader
-from flowyarn.io.source_reader import SourceReaderBase
+from flowyarn.io.source_reader import COLUMN_ROWS_FACTOR, SourceReaderBase
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn_engine.functions.callables import is_traced
@@ -46,6 +46,9 @@ if TYPE_CHECKING:
 #: The name of the list state that holds splits. Each split is a separate item, so that a restore
 #: can redistribute them.
 SPLITS_STATE = "splits"
+
+#: A columnar batch of this size is emitted at once, which saves a copy on a backlog.
+_COLUMN_ROWS_FULL: Final = 512
 
 
 class _ReaderContext:
@@ -280,7 +283,10 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         """Add a batch to the collected records, and emit them unless they may wait."""
         is_first = not self._is_in_burst and self._pacer.is_idle()
         self._is_in_burst = self._is_paced
-        if is_first or not self._is_paced or not 0 < 2 * len(batch) < max_rows:
+        if not batch.has_rows:
+            # The time for a small columnar batch, from which `max_rows` is derived, is mostly fixed.
+            max_rows = min(max_rows * COLUMN_ROWS_FACTOR, _COLUMN_ROWS_FULL)
+        if is_first or not self._is_paced or not 0 < len(batch) < max_rows:
             self._emit_batches()
             self.output.emit(batch)
             return

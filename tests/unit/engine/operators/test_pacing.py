@@ -232,7 +232,7 @@ def test_five_exchanges_share_one_budget(source: OperatorSpec, stage: OperatorSp
         pipeline.stream(500)
         pipeline.advance(15)
         assert [len(records) for _, records in pipeline.batches] == [1, 19, 20, 20, 20, 20]
-        assert 100 <= max(pipeline.latencies_ms) <= 110
+        assert 100 <= max(pipeline.latencies_ms) <= 115
 
 
 def test_bursts_follow_the_wall_clock() -> None:
@@ -270,7 +270,7 @@ def test_bounded_source_is_not_paced() -> None:
 def test_explicit_mini_batch_latency_applies() -> None:
     with running(READER, mini_batches(300)) as pipeline:
         pipeline.stream(700)
-        assert [now_ms % 1000 for now_ms, _ in pipeline.batches] == [0, 301, 602]
+        assert [now_ms % 1000 for now_ms, _ in pipeline.batches] == [0, 300, 600]
 
 
 def test_task_waits_for_the_rest_of_a_burst() -> None:

@@ -284,7 +284,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         is_first = not self._is_in_burst and self._pacer.is_idle()
         self._is_in_burst = self._is_paced
         if not batch.has_rows:
-            # The time for a small columnar batch, from which `max_rows` is derived, is mostly fixed.
+            # `max_rows` is derived from call durations, which hardly grow with a columnar batch.
             max_rows = min(max_rows * COLUMN_ROWS_FACTOR, _COLUMN_ROWS_FULL)
         if is_first or not self._is_paced or not 0 < len(batch) < max_rows:
             self._emit_batches()

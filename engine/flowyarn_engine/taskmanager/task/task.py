@@ -55,9 +55,9 @@ from flowyarn_engine.taskmanager.task.watermark_valve import (
     WatermarkValve,
 )
 
-#: The share of the buffer timeout for which a task waits for the rest of a burst. Each producer
-#: sends its part separately, and passing on each part would multiply the batches at every shuffle.
-BURST_WAIT_SHARE: Final = 0.02
+#: The time for which a task waits for the rest of a burst. Each producer sends its part separately,
+#: and passing on each part would multiply the batches at every shuffle.
+BURST_WAIT_MS: Final = 2.0
 
 
 class BarrierHandler(Protocol):
@@ -614,7 +614,7 @@ class Task:
         now_ms, timeout_ms = self._clock.monotonic_ms(), self.info.buffer_timeout_ms
         if end_ms is None:
             was_idle = now_ms - self._passed_on_ms >= 2 * timeout_ms
-            end_ms = now_ms if was_idle or self._source else now_ms + BURST_WAIT_SHARE * timeout_ms
+            end_ms = now_ms if was_idle or self._source else now_ms + BURST_WAIT_MS
         if now_ms < end_ms:
             self._burst_end_ms = end_ms
             return False

@@ -138,8 +138,8 @@ BUFFER_TIMEOUT_ENABLED: ConfigOption[bool] = _option(
 BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.buffer-timeout.interval", _DURATION, _ms(100), old=("execution.buffer-timeout",),
     description="Latency budget of a job. An unbounded source collects records for up to this time "
-    "and emits them together, which saves CPU time. Other tasks pass them on without waiting that "
-    "long again, and an idle job processes a record at once. A busy task buffers its output for at "
+    "and emits them together, which saves CPU time. Other tasks pass them on without a further "
+    "delay, and an idle job processes a record at once. A busy task buffers its output for at "
     "most this time. 0 disables all of this buffering.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(

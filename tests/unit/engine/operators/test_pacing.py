@@ -143,6 +143,7 @@ class Pipeline:
 
     def _receive(self, batch: RecordBatch, input_index: int = 0) -> None:
         self.batches.append((self.clock.now_ms(), list(batch.rows())))
+        self.chains[-1].process_watermark(max([0, *[time_ms for _, time_ms in batch.watermarks]]))
 
     def wake(self) -> None:
         self._is_woken = True

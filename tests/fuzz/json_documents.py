@@ -223,6 +223,8 @@ class Documents:
             return text, True
         if self.is_odd():
             return self._odd_number(), False
+        if type_info in (Types.FLOAT(), Types.DOUBLE()) and rng.random() < 0.15:
+            return rng.choice(["NaN", "Infinity", "-Infinity", "0.0", "-0.0"]), True
         if type_info in _BITS:
             limit = 1 << rng.choice([_BITS[type_info] - 1, rng.randrange(_BITS[type_info])])
             return str(rng.choice([-limit, limit - 1, rng.randrange(-limit, limit)])), False

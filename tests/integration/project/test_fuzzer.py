@@ -53,5 +53,7 @@ def test_fuzzer_detects_planted_overread(tmp_path: Path, capfd: pytest.CaptureFi
     sanitized.build(planted, tmp_path)
     seed = sanitized.run("json", tmp_path, seed=0, cases=1000, seconds=0)
     assert seed is not None
-    assert "heap-buffer-overflow" in capfd.readouterr().err
+    report = capfd.readouterr().err
+    assert "AddressSanitizer" in report
+    assert "READ of size 8" in report
     assert sanitized.run("json", tmp_path, seed=seed, cases=1, seconds=0) == seed

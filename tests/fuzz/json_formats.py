@@ -22,6 +22,7 @@ from tests.fuzz.json_documents import FRAGMENTS, STREAM_TYPES, Documents, random
 from tests.fuzz.mutation import mutated
 
 _ODDITIES: Final = (0, 0.02, 0.1, 0.4)
+_MUTANTS: Final = 100
 _STRINGS: Final = Types.LIST(Types.STRING())
 
 
@@ -132,6 +133,9 @@ def _check(schema: Any, documents: Documents, generate: Callable[[], str]) -> No
     try:
         declined = compare_with_rows(schema, messages)
         assert documents.oddity or not declined, f"declined {messages[declined[0]]!r}"
+        # Without the comparison, many more messages can be checked for memory errors.
+        messages = [mutated(rng, m, FRAGMENTS) for m in rng.choices(messages, k=_MUTANTS)]
+        schema._column_parser.parse(messages)[0].validate(full=True)
     except Exception as error:
         options = {key: value for key, value in vars(schema).items() if not callable(value)}
         error.add_note(f"schema: {options}\nmessages: {messages}")

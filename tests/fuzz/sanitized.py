@@ -48,7 +48,8 @@ def run(name: str, directory: Path, seed: int, cases: int | None, seconds: float
     environment = {
         **os.environ,
         "LD_PRELOAD": " ".join(libraries),
-        "ASAN_OPTIONS": "detect_leaks=0:allocator_may_return_null=1:malloc_context_size=2",
+        "ASAN_OPTIONS": "detect_leaks=0:allocator_may_return_null=1:malloc_context_size=2"
+        ":quarantine_size_mb=16",
         "UBSAN_OPTIONS": "print_stacktrace=1",
         # The sanitizer knows only the bounds of blocks that come from malloc.
         "PYTHONMALLOC": "malloc",

@@ -40,7 +40,7 @@ def test_fuzzer_finds_nothing(extension: str, tmp_path: Path) -> None:
     sanitized.build(sanitized.SOURCES / f"{extension}.pyx", tmp_path)
     for name, target in TARGETS.items():
         if target.extension == extension:
-            assert sanitized.run(name, tmp_path, seed=1000, cases=100, seconds=0) is None
+            assert sanitized.run(name, tmp_path, seed=1000, cases=50, seconds=0) is None
 
 
 @pytest.mark.extended

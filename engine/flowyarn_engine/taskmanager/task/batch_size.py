@@ -171,6 +171,9 @@ class BatchSize:
             # Lower the estimated time per record slowly, because a single fast batch may be an
             # outlier.
             per_record = 0.75 * self._per_record_s + 0.25 * per_record
+        elif self._per_record_s:
+            # The fixed cost dominates a small batch, such as the rest of a larger one.
+            per_record = max(self._per_record_s, (seconds - self.fixed_s) / rows)
         self._per_record_s = per_record
         next_rows = min(self._rows * GROWTH, COLUMN_ROWS_MAX)
         # Shrink the next batch if it would exceed the target duration. A call shorter than the

@@ -102,6 +102,13 @@ def test_high_fixed_cost_does_not_collapse_batches(fixed_s: float, warm_up_calls
     assert min(sizes(size, fixed_s, 1e-5, 300)[100:]) > 200
 
 
+def test_small_remainder_does_not_shrink_the_next_batch() -> None:
+    size = BatchSize()
+    before = sizes(size, 0.0005, 2e-5, 50)[-1]
+    size.measured(2, 0.00054)
+    assert size.rows(False) > before / 2
+
+
 def test_batches_shrink_again_after_the_fixed_cost_has_fallen() -> None:
     size = BatchSize()
     sizes(size, 0.02, 1e-4, 100)

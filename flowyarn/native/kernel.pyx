@@ -1,5 +1,5 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, auto_pickle=False
-"""Compiled per-record operations: `Row` field access, copying of values and filtering of timestamps.
+"""Compiled per-record operations: `Row` field access, copying values and filtering timestamps.
 
 The reference implementation is in Python (`common/types.py`, `records/values.py`,
 `records/batch.py`) and is used if this module cannot be loaded. Tests compare the two. If a value

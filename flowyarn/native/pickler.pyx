@@ -79,7 +79,7 @@ cdef enum:
     GROUP_ITEMS = 1000  # The reader holds this many items of a list or dict on its stack.
 
 
-#: A slot of a hash table with linear probing. `index` is the object's position in the reader's memo.
+#: A slot of a hash table with linear probing. `index` is the position in the reader's memo.
 cdef struct Entry:
     PyObject* value
     Py_ssize_t index

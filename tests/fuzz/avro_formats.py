@@ -304,8 +304,8 @@ def check_random_case(random: Random) -> None:
     assert decoded is not None
     _check_encoding(read_fields, decoded[0].slice(random.randrange(2)))
     if format_name == "avro":
-        for index in () if oddity else decoded[1]:
-            # The schema of a nullable row allows nulls in its NOT NULL fields.
+        # The derived schema allows null in the counts of multisets and in nested NOT NULL fields.
+        for index in () if oddity or "MULTISET" in str(RowType(fields)) else decoded[1]:
             assert _row_path(decoder, messages[index]) is None, "an ordinary message is declined"
         _check_block(fields, b"".join(messages), len(messages))
 

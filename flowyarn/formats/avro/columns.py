@@ -314,7 +314,7 @@ def encode_columns(
     if _kernel is None or columns.schema.types != arrow_schema(row_type).types:
         return None
     writer = _writer(columns.to_struct_array(), schema) if columns.num_columns else None
-    messages: list[bytes] | None = writer and _kernel.encode(writer, header)
+    messages: list[bytes] | None = None if writer is None else _kernel.encode(writer, header)
     return messages
 
 

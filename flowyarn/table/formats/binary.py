@@ -202,7 +202,7 @@ class _DebeziumDeserializer(DeserializationSchema):
         if not message:
             return []
         try:
-            return list(DEBEZIUM.changes(self._events.deserialize(message), None))
+            return list(DEBEZIUM.changes(tuple(self._events.deserialize(message)), None))
         except ValueError as error:
             raise InputError(f"invalid Debezium change event: {error}") from error
 

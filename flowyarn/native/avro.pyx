@@ -19,6 +19,9 @@ cdef extern from *:
 
 cdef enum:
     FIRST_CAPACITY = 256
+    # A column keeps buffers up to these sizes for the next batch, which avoids page faults.
+    MAX_RETAINED_VALUES = 16384
+    MAX_RETAINED_BYTES = 1 << 19
     # Recursive schemas must not overflow the stack.
     MAX_DEPTH = 200
     # The keys of larger maps are compared with a set, to avoid quadratic time.
@@ -77,10 +80,12 @@ cdef class Column:
     cdef int reset(self) except -1:
         """Remove all values, and release the memory of a large batch."""
         self.length = 0
-        self.reserve(FIRST_CAPACITY)
+        if not 0 < self.capacity <= MAX_RETAINED_VALUES:
+            self.reserve(FIRST_CAPACITY)
         memset(self.values, 0, self.width)
-        self.data_capacity = 0
-        self.data = resized(self.data, 0)
+        if not 0 < self.data_capacity <= MAX_RETAINED_BYTES:
+            self.data = resized(self.data, FIRST_CAPACITY)
+            self.data_capacity = FIRST_CAPACITY
         for child in self.children:
             (<Column?>child).reset()
         return 0

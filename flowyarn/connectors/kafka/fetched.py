@@ -57,9 +57,9 @@ class Run:
             return self
         return Run(self.topic, self.partition, *[field[start:end] for field in _fields(self)])
 
-    def followed_by(self, later: Run) -> Run:
-        """Return these messages and the `later` messages of the same partition."""
-        pairs = zip(_fields(self), _fields(later), strict=True)
+    def followed_by(self, successor: Run) -> Run:
+        """Return these messages, followed by the next messages of the same partition."""
+        pairs = zip(_fields(self), _fields(successor), strict=True)
         return Run(self.topic, self.partition, *[first + second for first, second in pairs])
 
 

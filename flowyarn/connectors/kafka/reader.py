@@ -258,7 +258,9 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     def _on_event(self, event: Event) -> None:
         """Handle a partition EOF event or an error reported by the client."""
         error = event.error
-        partition = self._partitions.get((event.topic, event.partition))
+        partition = None
+        if event.topic is not None and event.partition is not None:
+            partition = self._partitions.get((event.topic, event.partition))
         if error.name() == "_PARTITION_EOF":
             if partition is not None:
                 partition.end_at(event.offset)

@@ -5,7 +5,9 @@ pip skips the extensions if no compiler is available.
 
 from pathlib import Path
 
+from Cython.Build import cythonize
 from setuptools import Extension, setup
+from setuptools.command.build_ext import build_ext
 
 EXTENSIONS = [
     Extension(
@@ -18,4 +20,15 @@ EXTENSIONS = [
     for source in sorted(Path("flowyarn/native").glob("*.pyx"))
 ]
 
-setup(ext_modules=EXTENSIONS, options={"build_ext": {"parallel": True}})
+
+class BuildExtensions(build_ext):
+    """Runs the C compiler in parallel, after Cython, which is not thread-safe."""
+
+    def build_extensions(self) -> None:
+        for extension in self.extensions:
+            extension.sources = cythonize(extension)[0].sources
+        self.parallel = True
+        super().build_extensions()
+
+
+setup(ext_modules=EXTENSIONS, cmdclass={"build_ext": BuildExtensions})

@@ -19,7 +19,15 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.changelog import DELETE, INSERT
 from flowyarn.table.runtime.operators.join import LEFT, OUTER
-from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, group_ids, non_null, take
+from flowyarn.table.runtime.stateful.arrays import (
+    Flags,
+    Ints,
+    Prefixes,
+    group_ids,
+    last_rows,
+    non_null,
+    take,
+)
 from flowyarn.table.runtime.stateful.function import BatchFunction, BatchState, Signature
 from flowyarn.table.runtime.stateful.join_layout import JoinLayout
 from flowyarn.table.runtime.stateful.layout import Changelog
@@ -90,7 +98,7 @@ class RegularJoin(BatchFunction):
         keys, groups = self.keys(rows, side)
         row_keys = list(map(keys.__getitem__, groups.tolist()))
         packed, signs = self._layouts[side].pack(rows.columns, rows.length), rows.signs
-        copies, is_unknown = self._count_copies(side, row_keys, packed, signs)
+        copies, is_unknown, is_lasting = self._count_copies(side, row_keys, packed, signs)
         others = self._stored(1 - side, keys)
         key_columns = [rows.columns[index] for index in self.signature.inputs[side].keys]
         sizes = others.sizes[groups] * non_null(key_columns, rows.length)
@@ -136,6 +144,9 @@ class RegularJoin(BatchFunction):
                 (others.copies + (others.matches << _COPIES_BITS))[matched].tolist(),
             )
         values = copies + (matches << _COPIES_BITS) * (copies > 0) * self._counted[side]
+        if not is_lasting.all():
+            lasts, values = is_lasting.tolist(), values[is_lasting]
+            row_keys, packed = list(compress(row_keys, lasts)), list(compress(packed, lasts))
         self._maps[side].put(row_keys, packed, values.tolist())
 
     def _stored(self, side: int, keys: Sequence[Any]) -> _Stored:
@@ -158,17 +169,22 @@ class RegularJoin(BatchFunction):
 
     def _count_copies(
         self, side: int, keys: list[Any], rows: list[bytes], signs: Ints
-    ) -> tuple[Ints, Flags]:
-        """Return the number of copies after each change, and whether it retracts an unknown row.
+    ) -> tuple[Ints, Flags, Flags]:
+        """Count the copies of rows.
 
         A retracted row in `rows` is replaced with an equal stored row that has different bytes.
+
+        Returns:
+            For each change, the number of copies after it, whether it retracts an unknown row, and
+            whether it must be stored. A row that exists only during the batch is not stored.
         """
         maps, layout = self._maps[side], self._layouts[side]
         stored = np.array(maps.get(keys, rows), np.int64) & _COPIES_MASK
         ids, firsts = group_ids([pa.array(rows, pa.binary())], len(rows))
         copies = stored + (signs if len(firsts) == len(rows) else Prefixes(ids).sums(signs))
         if copies.min() >= 0:
-            return copies, np.zeros(len(rows), np.bool_)
+            is_lasting = (stored > 0) | (copies[last_rows(ids, len(firsts))] > 0)[ids]
+            return copies, np.zeros(len(rows), np.bool_), is_lasting
         counts, totals = dict(zip(rows, stored.tolist(), strict=True)), []
         is_exact = layout.is_exact
         added: dict[Any, list[bytes]] = {}
@@ -186,7 +202,7 @@ class RegularJoin(BatchFunction):
             counts[rows[index]] = total if total > 0 else 0
             totals.append(total)
         copies = np.array(totals, np.int64)
-        return np.maximum(copies, 0), copies < 0
+        return np.maximum(copies, 0), copies < 0, np.ones(len(rows), np.bool_)
 
     def _expired_matches(self, side: int, keys: Sequence[Any], others: _Stored) -> Ints:
         """Return how many of the counted matches of each row in `others` have expired."""

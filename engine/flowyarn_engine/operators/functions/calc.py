@@ -27,8 +27,9 @@ if TYPE_CHECKING:
 _EPOCH: Final = datetime(1970, 1, 1)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 
-#: Smaller batches are processed row by row, which is just as fast for them.
-_COLUMN_ROWS_MIN: Final = 128
+#: Smaller batches are processed row by row, which is just as fast for them. The limit is low,
+#: because the exchanges and stateful operators downstream are slower for rows too.
+_COLUMN_ROWS_MIN: Final = 16
 
 
 @implements(CalcSpec)

@@ -386,6 +386,10 @@ class _Reader(SourceReader[HybridSplit]):
         splits = self._reader.snapshot_state(checkpoint_id)
         return [HybridSplit(self._index, split) for split in splits]
 
+    def has_caught_up(self) -> bool:
+        """Return whether the current source's reader has caught up."""
+        return self._reader is not None and self._reader.has_caught_up()
+
     def pending_splits(self) -> list[str]:
         if self._reader is None:
             return [split.split_id for split in self._restored]

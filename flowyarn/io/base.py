@@ -405,11 +405,6 @@ class SourceReader(ABC, Generic[S]):
     any other information that the enumerator needs about the reader.
     """
 
-    #: Whether unread records are retained without limit, as in a log, and `pending_splits` reports
-    #: them. To save CPU time, the engine then stops polling a reader that has caught up, for at
-    #: most `execution.buffer-timeout.interval`. Other readers are polled whenever they call `wake`.
-    retains_records: bool = False
-
     def start(self) -> None:
         """Start the reader. A reader without splits requests its first split here."""
 
@@ -451,6 +446,15 @@ class SourceReader(ABC, Generic[S]):
         Args:
             checkpoint_id: The ID of the checkpoint that is being taken.
         """
+
+    def has_caught_up(self) -> bool:
+        """Return whether the reader has no backlog, and newer records can wait in their system.
+
+        To save CPU time, the engine then stops polling for up to
+        `execution.buffer-timeout.interval`. The default is false, so the reader is polled whenever
+        it has records.
+        """
+        return False
 
     def pending_splits(self) -> Sequence[str]:
         """Return the IDs of the splits that have records to emit.

@@ -132,8 +132,6 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         make_fetcher: A factory with which tests replace the fetcher thread and its client.
     """
 
-    retains_records = True
-
     def __init__(
         self,
         context: SourceReaderContext,
@@ -153,6 +151,8 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         self._segments: deque[Segment] = deque()
         self._emitted = 0
         self._no_more_splits = False
+        #: Whether the last poll of the client has taken all of its prefetched messages.
+        self._is_client_drained = False
         # Checkpoint ID -> offsets to commit when the checkpoint completes.
         self._positions: dict[int, dict[tuple[str, int], int]] = {}
         # Final offsets of finished partitions, to be committed to the consumer group.
@@ -195,6 +195,19 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     def pending_splits(self) -> list[str]:
         """Return the split IDs of the partitions whose lag is positive or not yet known."""
         self._fetcher.refresh_end_offsets(list(self._partitions))
+        return self._lagging_splits()
+
+    def has_caught_up(self) -> bool:
+        """Return whether all messages up to the previously known end offsets have been emitted.
+
+        The current end offsets would never be reached while messages arrive steadily.
+        """
+        if not self._is_client_drained or self._lagging_splits():
+            return False
+        self._fetcher.refresh_end_offsets(list(self._partitions))
+        return True
+
+    def _lagging_splits(self) -> list[str]:
         # The client reports a negative end offset until the broker has answered the first fetch.
         return [
             partition.split_id
@@ -230,9 +243,12 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         while not (self._queue or self._fill_queue()):
             fetch = self._fetcher.poll(max_messages)
             if fetch is None:
+                self._is_client_drained = True
                 if self._no_more_splits and not self._partitions:
                     return InputStatus.END_OF_INPUT
                 return InputStatus.NOTHING_AVAILABLE
+            count = sum(map(len, fetch.runs)) + len(fetch.events)
+            self._is_client_drained = count < min(max_messages, self._settings.fetched_messages)
             self._distribute(fetch)
         return self._take(max_rows)
 

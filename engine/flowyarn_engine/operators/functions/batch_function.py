@@ -57,6 +57,8 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
         self._rows_max = spec.size
         self._watermark = self._advanced_ms = NO_TIMESTAMP
         self._rested_at_ms = 0
+        #: The latest time at which the buffered records are processed.
+        self._deadline_ms = 0
         self._timer_ms: int | None = None
         self._last_key: list[Any] = []
         #: The time for which the function has waited for the CPU or the GIL in the current flush.
@@ -111,7 +113,11 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
         if is_full or self._has_rested(now_ms):
             self._flush()
         else:
-            self.awaits_flush = self._is_paced
+            if not self._is_paced:
+                self._deadline_ms = self._rested_at_ms
+            elif not self.awaits_flush:
+                self._deadline_ms = next_tick_ms(now_ms, self.context.task.buffer_timeout_ms)
+                self.awaits_flush = True
             self._schedule()
 
     def process_sorted(self, batch: RecordBatch, input_index: int) -> None:
@@ -144,7 +150,12 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
     def advance_processing_time(self, now_ms: int) -> None:
         if self._timer_ms is not None and self._timer_ms <= now_ms:
             self._timer_ms = None
-        self._flush()
+        # The timer of the previous burst fires during the current burst, and must not split it.
+        is_early = self.awaits_flush and 0 < self._deadline_ms - now_ms <= self._rest_ms
+        if is_early and not self._has_due_windows(now_ms):
+            self._schedule()
+        else:
+            self._flush()
 
     def flush(self) -> None:
         self._flush()
@@ -167,6 +178,11 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
     def _reached_ms(self, now_ms: int) -> int:
         """Return the time up to which no more records are expected."""
         return self._watermark if self._function.in_event_time else now_ms - 1
+
+    def _has_due_windows(self, now_ms: int) -> bool:
+        """Return whether a processing-time window has ended."""
+        due_ms = None if self._function.in_event_time else self._function.next_due_ms()
+        return due_ms is not None and due_ms < now_ms
 
     def _has_rested(self, now_ms: int) -> bool:
         # The second case is a clock that was set back.
@@ -232,15 +248,9 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
                 last_ms = times_ms[-1][1]
                 yield from self._function.process_batch(side, batch, times_ms)
 
-    def _deadline_ms(self) -> int:
-        """Return the latest time at which the buffered records are processed."""
-        if not self._is_paced:
-            return self._rested_at_ms
-        return next_tick_ms(self.context.clock.now_ms(), self.context.task.buffer_timeout_ms)
-
     def _schedule(self) -> None:
         """Register a timer for the buffered records and for the next processing-time window."""
-        times_ms = [self._deadline_ms()] if self._buffers else []
+        times_ms = [self._deadline_ms] if self._buffers else []
         if not self._function.in_event_time:
             due_ms = self._function.next_due_ms()
             times_ms += [] if due_ms is None else [due_ms + 1]

@@ -1,9 +1,9 @@
 """The operator for a FLIP-27 source, which polls the reader and snapshots its splits.
 
 An unbounded source is paced (see `pacing.py`). Its reader is still polled whenever it has records,
-so the reader's own buffers never fill up. The operator collects the small batches of all splits,
-and emits them together when they fill a batch or at the next tick. Collected records precede every
-watermark and barrier.
+so the reader's own buffers never fill up, unless it reports `has_caught_up`. The operator collects
+the small batches of all splits, and emits them together when they fill a batch or at the next tick.
+Collected records precede every watermark and barrier.
 """
 
 from __future__ import annotations
@@ -240,8 +240,17 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         if self._rests and self._pacer.waits():
             return PollStatus.NOTHING
         self._rests = False
+        status = self._read(reader, max_rows)
+        if self._is_in_burst and status == PollStatus.MORE:
+            with self.context.user_code():
+                self._rests = reader.has_caught_up()
+            if self._rests:
+                self._end_burst()
+        return status
+
+    def _read(self, reader: SourceReader[Any], max_rows: int) -> str:
         if self._alignment is not None and self._alignment.waits(reader):
-            self._on_drained(reader)
+            self._end_burst()
             return PollStatus.NOTHING
         with self.context.user_code():
             polled = reader.poll_next(max_rows)
@@ -255,7 +264,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         if polled is InputStatus.END_OF_INPUT:
             return self._end()
         if polled is InputStatus.NOTHING_AVAILABLE:
-            self._on_drained(reader)
+            self._end_burst()
             return PollStatus.NOTHING
         if batch is not None:
             # A user-defined reader may reuse its record objects, so copy them unless object reuse
@@ -296,19 +305,14 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         if self._collected.add(batch, max_rows):
             self._emit_batches()
 
-    def _on_drained(self, reader: SourceReader[Any]) -> None:
+    def _end_burst(self) -> None:
         """End the current burst, unless it has to wait for the next tick."""
-        if not self._is_in_burst:
-            return
-        if not self._pacer.waits():
+        if self._is_in_burst and not self._pacer.waits():
             self._is_in_burst = False
             self._pacer.end_burst()
             self._emit_collected()
             if self._schedule is not None and self._schedule.follows_bursts():
                 self._generate_watermarks()
-        if reader.retains_records:
-            with self.context.user_code():
-                self._rests = not self.pending_splits() and self._pacer.waits()
 
     def _emit_collected(self) -> None:
         """Emit the collected records, and the watermark that they have advanced."""

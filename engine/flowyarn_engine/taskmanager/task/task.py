@@ -59,6 +59,10 @@ from flowyarn_engine.taskmanager.task.watermark_valve import (
 #: and passing on each part would multiply the batches at every shuffle.
 BURST_WAIT_MS: Final = 2.0
 
+#: The time after a tick in which the sources usually emit their bursts. Operators keep buffering
+#: until then. Unlike a longer `BURST_WAIT_MS`, this time does not add up from task to task.
+BURST_START_MS: Final = 10
+
 
 class BarrierHandler(Protocol):
     """The handler of a task's checkpoint barriers, implemented in `task_checkpoints`."""
@@ -611,10 +615,9 @@ class Task:
         end_ms, self._burst_end_ms = self._burst_end_ms, None
         if not flushes_chain and self.next_flush_ms() is None:
             return False
-        now_ms, timeout_ms = self._clock.monotonic_ms(), self.info.buffer_timeout_ms
+        now_ms = self._clock.monotonic_ms()
         if end_ms is None:
-            was_idle = now_ms - self._passed_on_ms >= 2 * timeout_ms
-            end_ms = now_ms if was_idle or self._source else now_ms + BURST_WAIT_MS
+            end_ms = now_ms + self._burst_wait_ms(now_ms, flushes_chain)
         if now_ms < end_ms:
             self._burst_end_ms = end_ms
             return False
@@ -623,6 +626,14 @@ class Task:
             self.chain.flush()
         self.flush_due(inf)
         return flushes_chain
+
+    def _burst_wait_ms(self, now_ms: float, flushes_chain: bool) -> float:
+        """Return the time for which more input of the current burst is expected."""
+        timeout_ms = self.info.buffer_timeout_ms
+        if self._source or now_ms - self._passed_on_ms >= 2 * timeout_ms:
+            return 0.0
+        start_ms = min(BURST_START_MS, timeout_ms / 10) if flushes_chain else 0
+        return max(BURST_WAIT_MS, start_ms - self._clock.now_ms() % timeout_ms)
 
     def flush_due(self, until_ms: float) -> None:
         """Flush the partitions whose buffer timeout expires by `until_ms` (monotonic)."""

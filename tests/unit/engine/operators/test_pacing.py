@@ -55,7 +55,7 @@ class Reader(SourceReader[Any]):
 
     def __init__(self) -> None:
         self.batches: deque[SplitBatch] = deque()
-        self.lagging_splits: list[str] = []
+        self.may_rest = False
         self.has_ended = False
 
     def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
@@ -63,8 +63,8 @@ class Reader(SourceReader[Any]):
             return self.batches.popleft()
         return InputStatus.END_OF_INPUT if self.has_ended else InputStatus.NOTHING_AVAILABLE
 
-    def pending_splits(self) -> list[str]:
-        return self.lagging_splits
+    def has_caught_up(self) -> bool:
+        return self.may_rest and not self.batches
 
     def add_splits(self, splits: Sequence[Any]) -> None: ...
     def notify_no_more_splits(self) -> None: ...
@@ -231,9 +231,9 @@ def test_idle_job_processes_a_record_at_once(source: OperatorSpec) -> None:
 def test_five_exchanges_share_one_budget(source: OperatorSpec, stage: OperatorSpec) -> None:
     with running(source, *[stage] * 5) as pipeline:
         pipeline.stream(500)
-        pipeline.advance(15)
+        pipeline.advance(20)
         assert [len(records) for _, records in pipeline.batches] == [1, 19, 20, 20, 20, 20]
-        assert 100 <= max(pipeline.latencies_ms) <= 115
+        assert 100 <= max(pipeline.latencies_ms) <= 120
 
 
 def test_bursts_follow_the_wall_clock() -> None:
@@ -274,14 +274,16 @@ def test_explicit_mini_batch_latency_applies() -> None:
         assert [now_ms % 1000 for now_ms, _ in pipeline.batches] == [0, 300, 600]
 
 
-def test_task_waits_for_the_rest_of_a_burst() -> None:
+def test_mini_batch_contains_all_parts_of_a_burst() -> None:
+    """The unpaced source stands for several producers that emit one after another."""
     with running(SourceSpec(source=QueueSource(Boundedness.BOUNDED)), mini_batches()) as pipeline:
         pipeline.send()
-        pipeline.advance(110)
-        for _ in range(2):
-            pipeline.send()
-            pipeline.advance(1)
-        assert pipeline.latencies_ms == [0, 2, 1]
+        pipeline.advance(100)
+        for _ in range(3):
+            for pause_ms in (3, 4, 93):
+                pipeline.send()
+                pipeline.advance(pause_ms)
+        assert pipeline.latencies_ms == [0, *[10, 7, 3] * 3]
 
 
 @each_source
@@ -299,15 +301,12 @@ def test_reader_is_emptied_between_ticks() -> None:
         assert not pipeline.source._reader.batches and len(pipeline.batches) == 1
 
 
-@pytest.mark.parametrize(("lagging_splits", "unread"), [([], 9), (["a"], 0)])
-def test_reader_that_retains_records_rests_unless_it_lags(
-    lagging_splits: list[str], unread: int
-) -> None:
+def test_reader_that_has_caught_up_rests_until_the_tick() -> None:
     with running(READER) as pipeline:
         reader = pipeline.source._reader
-        reader.retains_records, reader.lagging_splits = True, lagging_splits
+        reader.may_rest = True
         pipeline.stream(50)
-        assert len(reader.batches) == unread
+        assert len(reader.batches) == 9
         pipeline.advance(50)
         assert [len(records) for _, records in pipeline.batches] == [1, 9]
 
@@ -344,10 +343,9 @@ each_generator = pytest.mark.parametrize(
 @each_generator
 def test_watermark_follows_each_burst(specs: list[OperatorSpec]) -> None:
     with running(*specs) as pipeline:
-        for _ in range(4):
-            pipeline.stream(100)
-            pipeline.advance(5)
-            assert pipeline.clock.now_ms() % 100 < 25
+        for duration_ms in (100, 85, 85, 85):
+            pipeline.stream(duration_ms)
+            pipeline.advance(15)
             assert pipeline.clock.now_ms() - pipeline.chains[-1].output_watermark()[0] < 50
 
 

@@ -369,6 +369,20 @@ def test_partitions_are_pending_while_their_lag_is_positive_or_unknown() -> None
     assert reader.pending_splits() == []
 
 
+def test_reader_has_caught_up_only_without_a_backlog_in_the_broker_or_the_client() -> None:
+    reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0))
+    fetcher.ends = {("t", 0): 3}
+    fetcher.fetched = [messages(0, 0, 1)]
+    reader.poll_next(9)
+    assert not reader.has_caught_up(), "the broker has another message"
+    fetcher.fetched = [messages(0, 2, 3)]
+    reader.poll_next(2)
+    assert not reader.has_caught_up(), "the client may have more than a full poll"
+    fetcher.fetched = [messages(0, 4)]
+    reader.poll_next(9)
+    assert reader.has_caught_up()
+
+
 def test_partition_eof_advances_offset_only_after_buffered_records() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0))
     fetcher.fetched = [[*messages(0, 0, 1), Message(0, 3, error="_PARTITION_EOF")]]

@@ -131,7 +131,7 @@ def test_saved_results_render_the_same_files(sections: dict[str, Section], root:
         section.save(root / "section.json")
         sections[name] = Section.load(root / "section.json")
     assert rendered() == first
-    for link in re.findall(r"\]\((\.[^)]+)\)", first[root / page.PAGE]):
+    for link in re.findall(r"\]\((\.[^)#]+)", first[root / page.PAGE]):
         assert any((top / page.PAGE.parent / link).exists() for top in (root, _ROOT)), link
 
 

@@ -241,7 +241,7 @@ cdef class _Writer:
             return self.put(BININT, number, 4)
         while size < 8 and number >> (8 * size - 1) not in (0, -1):
             size += 1
-        # The length takes the place of a second opcode.
+        # The length replaces a second opcode.
         return self.put(LONG1, 0, 0) and self.put(size, number, size)
 
     cdef bint write_float(self, double number) except -1:

@@ -250,8 +250,8 @@ def test_rows_with_shared_or_cyclic_references_round_trip() -> None:
 
 
 def test_received_records_are_private_only_if_they_were_sent_as_private() -> None:
-    (own,) = Link().send(RecordBatch.from_rows([[1], [2]], private=True))
-    assert own.own_records() is own
+    (private,) = Link().send(RecordBatch.from_rows([[1], [2]], private=True))
+    assert private.own_records() is private
     (shared,) = Link().send(RecordBatch.from_rows([[1]] * 2))
     first, second = shared.own_records().rows()
     assert first is not second

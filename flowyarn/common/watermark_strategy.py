@@ -93,6 +93,8 @@ class WatermarkGenerator(ABC):
     def on_periodic_emit(self, output: WatermarkOutput) -> None:
         """Emit a watermark if appropriate. Called every `pipeline.auto-watermark-interval`.
 
+        Unless that option is set, the method is also called after each burst of records.
+
         Args:
             output: The output to emit watermarks to.
         """

@@ -95,6 +95,9 @@ class ExecutionConfig:
     def set_auto_watermark_interval(self, interval: int) -> ExecutionConfig:
         """Set the interval between calls to periodic watermark generators.
 
+        By default, the generators are called every 200 ms and after each burst of records. Setting
+        an interval disables the calls after bursts.
+
         Args:
             interval: The interval in milliseconds. 0 disables the periodic calls.
 

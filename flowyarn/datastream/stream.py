@@ -147,6 +147,9 @@ class DataStream(StreamSettings, Generic[T]):
     def set_buffer_timeout(self, timeout_millis: int) -> DataStream:
         """Set how long the operator may buffer output records before sending them.
 
+        Unbounded sources in other tasks still collect records for up to the job's buffer timeout.
+        Call `StreamExecutionEnvironment.set_buffer_timeout` to lower the latency of the whole job.
+
         Args:
             timeout_millis: The timeout in milliseconds. Use 0 to send records immediately, or -1 to
                 send only full batches.

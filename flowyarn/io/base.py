@@ -448,9 +448,9 @@ class SourceReader(ABC, Generic[S]):
         """
 
     def has_caught_up(self) -> bool:
-        """Return whether the reader has no backlog, and newer records can wait in their system.
+        """Return whether the reader has no backlog, and the external system retains newer records.
 
-        To save CPU time, the engine then stops polling for up to
+        To save CPU time, the engine then stops polling an unbounded source for up to
         `execution.buffer-timeout.interval`. The default is false, so the reader is polled whenever
         it has records.
         """

@@ -223,6 +223,13 @@ class Handoff(SourceFunction.SourceContext):
 
     # ----------------------------------------------------------------------- the task's thread
 
+    def resize(self, rows_max: int) -> None:
+        """Set `rows_max`, and unblock a function that has filled a smaller buffer."""
+        if rows_max != self.rows_max:
+            with self._mutex:
+                self.rows_max = rows_max
+                self._room.notify_all()
+
     def is_empty(self) -> bool:
         """Return whether neither records nor markers are buffered."""
         return not (self._rows or self._watermarks)
@@ -310,7 +317,7 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
 
     def poll(self, max_rows: int) -> str:
         handoff = self._handoff
-        handoff.rows_max = min(2 * max_rows, HANDOFF_ROWS_MAX)
+        handoff.resize(min(2 * max_rows, HANDOFF_ROWS_MAX))
         # Read `done` before taking the buffered records. In the opposite order, the source function
         # could add its final records and finish between the two steps, and those records would be
         # lost.

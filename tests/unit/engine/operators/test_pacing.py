@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -9,6 +10,7 @@ from math import ceil
 from typing import Any
 
 import pytest
+from processes import await_condition
 
 from flowyarn.common import Duration, WatermarkStrategy
 from flowyarn.datastream.functions import SourceFunction
@@ -86,11 +88,14 @@ class QueueSource(Source):
 class Silent(SourceFunction):
     """A function whose records the test adds to the handoff."""
 
-    def run(self, ctx: Any) -> None:
-        with ctx._room:
-            ctx._room.wait_for(lambda: ctx._closed)
+    def open(self, runtime_context: Any) -> None:
+        self._cancelled = threading.Event()
 
-    def cancel(self) -> None: ...
+    def run(self, ctx: Any) -> None:
+        self._cancelled.wait()
+
+    def cancel(self) -> None:
+        self._cancelled.set()
 
 
 class Pipeline:
@@ -293,6 +298,19 @@ def test_full_batch_does_not_wait_for_the_tick(source: OperatorSpec) -> None:
         for _ in range(3):
             pipeline.send(1024)
         assert pipeline.latencies_ms == [0] * 3073
+
+
+def test_blocked_function_continues_when_the_batch_size_grows() -> None:
+    """The larger handoff is not half full, so the task would not empty it before the tick."""
+    with running(LegacySourceSpec(function=Silent())) as pipeline:
+        pipeline.send()
+        source, handoff = pipeline.source, pipeline.source._handoff
+        source.poll(1)
+        function = threading.Thread(target=handoff.collect_all, args=([(0,), (0,)],), daemon=True)
+        function.start()
+        await_condition(lambda: bool(handoff._room._waiters))
+        source.poll(8)
+        await_condition(lambda: not function.is_alive())
 
 
 def test_reader_is_emptied_between_ticks() -> None:

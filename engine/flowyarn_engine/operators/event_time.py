@@ -44,6 +44,7 @@ class EventTime:
         strategy: The user's watermark strategy.
         clock: The processing-time clock, used to detect idleness.
         watermarks: If false, only timestamps are assigned (batch mode).
+        idle_ms_min: A lower limit for the idle timeout of the strategy.
 
     Attributes:
         watermark: The highest watermark so far, or NO_TIMESTAMP before the first.
@@ -51,7 +52,12 @@ class EventTime:
     """
 
     def __init__(
-        self, strategy: WatermarkStrategy, clock: Clock, *, watermarks: bool = True
+        self,
+        strategy: WatermarkStrategy,
+        clock: Clock,
+        *,
+        watermarks: bool = True,
+        idle_ms_min: int = 0,
     ) -> None:
         assigner = strategy.timestamp_assigner
         self._extract = None if assigner is None else assigner.extract_timestamp
@@ -63,6 +69,8 @@ class EventTime:
         self._each_record = strategy.each_record and watermarks
         self._greatest = NO_TIMESTAMP
         self._idle_timeout_ms = strategy.idle_timeout_ms if watermarks else None
+        if self._idle_timeout_ms is not None:
+            self._idle_timeout_ms = max(self._idle_timeout_ms, idle_ms_min)
         self._clock = clock
         #: State for idleness detection. `_active` is whether records arrived since the last
         #: `periodic` call. `_quiet_since_ms` is when the current period without records began, or

@@ -27,7 +27,13 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
-        self._time = EventTime(self.spec.strategy, context.clock, watermarks=not context.batch)
+        self._time = EventTime(
+            self.spec.strategy,
+            context.clock,
+            watermarks=not context.batch,
+            # Bursts are one tick apart, and records wait in their source meanwhile.
+            idle_ms_min=2 * context.task.buffer_timeout_ms,
+        )
         self.takes_columns = self._time.fields_read is not None
         self._schedule = WatermarkSchedule(context)
         self._functions = CalledFunctions()

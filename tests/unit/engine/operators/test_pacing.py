@@ -383,3 +383,16 @@ def test_watermark_never_overtakes_collected_records() -> None:
             pipeline.stream(10)
             watermark, is_idle = pipeline.chains[-1].output_watermark()
             assert watermark < pipeline.batches[-1][1][-1][0] and not is_idle
+
+
+@each_source
+def test_pause_between_bursts_is_not_idleness(source: OperatorSpec) -> None:
+    """The watermarks of other inputs would make the records that wait in the source late."""
+    strategy = WATERMARKS.with_idleness(Duration.of_millis(300))
+    assigner = TimestampsAndWatermarksSpec(strategy=strategy)
+    with running(source, assigner, options={TIMEOUT: "1000"}) as pipeline:
+        for _ in range(25):
+            pipeline.stream(100)
+            assert not pipeline.chains[-1].output_watermark()[1]
+        pipeline.advance(4000)
+        assert pipeline.chains[-1].output_watermark()[1]

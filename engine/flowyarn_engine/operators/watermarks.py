@@ -153,4 +153,5 @@ class WatermarkSchedule:
         # A timer that has yet to fire registers its successor in `is_due`.
         if self._context.clock.now_ms() >= self._timer_ms:
             self._timer_ms = due_ms
-            self._context.register_timer(due_ms)
+        # If the clock was set back, the timer may have fired already. Duplicates fire only once.
+        self._context.register_timer(self._timer_ms)

@@ -396,3 +396,14 @@ def test_pause_between_bursts_is_not_idleness(source: OperatorSpec) -> None:
             assert not pipeline.chains[-1].output_watermark()[1]
         pipeline.advance(4000)
         assert pipeline.chains[-1].output_watermark()[1]
+
+
+@each_generator
+def test_watermarks_continue_after_the_clock_was_set_back(specs: list[OperatorSpec]) -> None:
+    """A backpressured task handles a timer long after it has fired."""
+    with running(*specs, options={"pipeline.auto-watermark-interval": "200 ms"}) as pipeline:
+        for timer in pipeline.loop._timers.due(pipeline.clock.now_ms() + 200):
+            chain = pipeline.chains[int(timer.attempt_id)]
+            chain.advance_processing_time(timer.operator_id, timer.when_ms)
+        pipeline.stream(1000)
+        assert pipeline.clock.now_ms() - pipeline.chains[-1].output_watermark()[0] < 500

@@ -21,6 +21,8 @@ class Sender:
 
 class MessageQueue:
     @property
+    def errors(self) -> list[tuple[int, str]]: ...
+    @property
     def client(self) -> Any: ...
     def __init__(
         self, create: Callable[[], Any], keys: bool, headers: bool, details: bool

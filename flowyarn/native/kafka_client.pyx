@@ -8,6 +8,9 @@ nothing about the layout of confluent-kafka's objects:
   the handle of the new client.
 * The partitions are forwarded to a separate queue, which contains only messages, EOF events and
   fetch errors. Callbacks stay in the consumer's queue, because only confluent-kafka can call them.
+* The exception is the error callback, which librdkafka calls from the queue of a missing partition.
+  confluent-kafka's callback aborts the process if it runs outside confluent-kafka's methods, so the
+  plugin wraps it and diverts these errors to `MessageQueue.errors`.
 * confluent-kafka ignores the delivery reports of messages that it has not produced. The
   `on_acknowledgement` interceptor therefore records the first failure of each producer.
 
@@ -38,11 +41,14 @@ cdef extern from *:
 
     typedef int flow_on_new(void *, const void *, void *, char *, size_t);
     typedef int flow_on_acknowledgement(void *, flow_message *, void *);
+    typedef void flow_on_error(void *, int, const char *, void *);
 
     #define FLOW_FUNCTIONS(F) \\
         F(int, conf_interceptor_add_on_new, (void *, const char *, flow_on_new *, void *)) \\
         F(int, interceptor_add_on_acknowledgement, \\
           (void *, const char *, flow_on_acknowledgement *, void *)) \\
+        F(int, conf_get, (const void *, const char *, char *, size_t *)) \\
+        F(void, conf_set_error_cb, (void *, flow_on_error *)) \\
         F(void *, topic_new, (void *, const char *, void *)) \\
         F(void, topic_destroy, (void *)) \\
         F(int, producev, (void *, ...)) \\
@@ -117,8 +123,46 @@ cdef extern from *:
         free(failure);
     }
 
+    /* confluent-kafka's error callback, which is the same function for all clients. */
+    static flow_on_error *flow_client_on_error;
+    /* The list that receives the errors while this thread is in `flow_consume`. */
+    static __thread PyObject *flow_errors;
+
+    static void flow_divert(void *client, int err, const char *reason, void *opaque) {
+        if (!flow_errors) {
+            flow_client_on_error(client, err, reason, opaque);
+            return;
+        }
+        PyGILState_STATE state = PyGILState_Ensure();
+        PyObject *error = Py_BuildValue("iN", err, PyUnicode_FromFormat("%s", reason));
+        if (!error || PyList_Append(flow_errors, error)) PyErr_WriteUnraisable(NULL);
+        Py_XDECREF(error);
+        PyGILState_Release(state);
+    }
+
+    static ssize_t flow_consume(void *queue, int timeout_ms, flow_message **messages, size_t size,
+                                void *errors) {
+        flow_errors = errors;
+        ssize_t count = flow_consume_batch_queue(queue, timeout_ms, messages, size);
+        flow_errors = NULL;
+        return count;
+    }
+
+    /* confluent-kafka sets its callback after loading the plugins, so `conf_init` is too early. */
+    static int flow_wrap_error_callback(void *conf) {
+        char text[32];
+        size_t size = sizeof text;
+        void *callback = NULL;
+        if (flow_conf_get(conf, "error_cb", text, &size)) return 0;
+        if (sscanf(text, "%p", &callback) != 1 || !callback) return 0;
+        flow_client_on_error = (flow_on_error *)callback;
+        flow_conf_set_error_cb(conf, flow_divert);
+        return 1;
+    }
+
     static int flow_remember(void *client, const void *conf, void *opaque, char *text, size_t size) {
         flow_forget(client);  /* an earlier client may have had the same address */
+        if (!flow_wrap_error_callback((void *)conf)) return 0;
         if (!flow_interceptor_add_on_acknowledgement(client, "flowyarn", flow_acknowledge, NULL))
             flow_new_client = client;
         return 0;
@@ -165,7 +209,7 @@ cdef extern from *:
     void* queue_get_partition "flow_queue_get_partition"(void*, const char*, int32_t)
     void queue_forward "flow_queue_forward"(void*, void*)
     void queue_destroy "flow_queue_destroy"(void*)
-    Py_ssize_t consume_batch_queue "flow_consume_batch_queue"(void*, int, Message**, size_t) nogil
+    Py_ssize_t consume "flow_consume"(void*, int, Message**, size_t, void*) nogil
     const char* topic_name "flow_topic_name"(void*)
     int64_t message_timestamp "flow_message_timestamp"(Message*, int*)
     int32_t message_leader_epoch "flow_message_leader_epoch"(Message*)
@@ -302,13 +346,19 @@ cdef class _Run:
 @cython.final
 @cython.no_gc_clear
 cdef class MessageQueue(_Client):
-    """The fetched messages of a consumer. One thread may use the queue at a time."""
+    """The fetched messages of a consumer. One thread may use the queue at a time.
 
+    Attributes:
+        errors: The code and the text of each error for `error_cb`. `wait` and `take` append them.
+    """
+
+    cdef readonly list errors
     cdef void* queue
     cdef Message* awaited
     cdef bint reads_keys, reads_headers, reads_details
 
     def __cinit__(self, create, bint keys, bint headers, bint details):
+        self.errors = []
         self.queue = queue_new(self.handle)
         self.reads_keys, self.reads_headers, self.reads_details = keys, headers, details
 
@@ -349,7 +399,7 @@ cdef class MessageQueue(_Client):
         cdef Py_ssize_t count
         if self.awaited == NULL:
             with nogil:
-                count = consume_batch_queue(self.queue, timeout_ms, &message, 1)
+                count = consume(self.queue, timeout_ms, &message, 1, <void*>self.errors)
             if count > 0:
                 self.awaited = message
         return self.awaited != NULL
@@ -370,7 +420,7 @@ cdef class MessageQueue(_Client):
                 messages[0], count = self.awaited, 1
                 self.awaited = NULL
             else:
-                count = consume_batch_queue(self.queue, 0, messages, min(max_messages, CHUNK))
+                count = consume(self.queue, 0, messages, min(max_messages, CHUNK), <void*>self.errors)
             if count <= 0:
                 break
             max_messages -= count

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.kafka.client import make_client, make_compiled_client
 from flowyarn.connectors.kafka.fetched import Event, Fetch, Parts, Run, fetch_of
 
 if TYPE_CHECKING:
-    from confluent_kafka import Consumer, Message
+    from confluent_kafka import Consumer, KafkaError, Message
 
     from flowyarn.native.kafka_client import MessageQueue
 
@@ -53,15 +53,20 @@ class Prefetched:
 class CompiledPrefetched(Prefetched):
     """Takes the messages from a `MessageQueue`. The consumer still reports its own errors."""
 
-    def __init__(self, queue: MessageQueue, parts: Parts) -> None:
+    def __init__(
+        self, queue: MessageQueue, parts: Parts, on_error: Callable[[KafkaError], object] | None
+    ) -> None:
         super().__init__(queue.client, parts)
         self._queue = queue
+        self._on_error = on_error
 
     def attach(self, topic: str, partition: int) -> None:
         self._queue.attach(topic, partition)
 
     def wait(self, timeout_s: float) -> bool:
-        return super().wait(0) or self._queue.wait(round(timeout_s * 1000))
+        has_message = super().wait(0) or self._queue.wait(round(timeout_s * 1000))
+        self._report_errors()
+        return has_message
 
     def take(self, max_messages: int) -> Fetch | None:
         from confluent_kafka import KafkaError
@@ -69,6 +74,7 @@ class CompiledPrefetched(Prefetched):
         if super().wait(0):
             return super().take(1)
         runs, events = self._queue.take(max_messages, POLL_BYTES_MAX)
+        self._report_errors()
         if not (runs or events):
             return None
         return Fetch(
@@ -78,6 +84,15 @@ class CompiledPrefetched(Prefetched):
                 for topic, partition, offset, code, text in events
             ],
         )
+
+    def _report_errors(self) -> None:
+        """Pass the errors of missing topics and partitions to the consumer's `error_cb`."""
+        while self._queue.errors:
+            from confluent_kafka import KafkaError
+
+            error = KafkaError(*self._queue.errors.pop(0))
+            if self._on_error is not None:
+                self._on_error(error)
 
     def close(self) -> None:
         self._queue.close()
@@ -93,5 +108,5 @@ def open_consumer(properties: Mapping[str, Any], parts: Parts) -> Prefetched:
     from confluent_kafka import Consumer
 
     if (queue := make_compiled_client("MessageQueue", Consumer, properties, *parts)) is not None:
-        return CompiledPrefetched(queue, parts)
+        return CompiledPrefetched(queue, parts, properties.get("error_cb"))
     return Prefetched(make_client(Consumer, properties), parts)

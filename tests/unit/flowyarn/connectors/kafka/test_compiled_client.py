@@ -124,6 +124,27 @@ def test_consumer_callbacks_run(is_compiled: bool, method: str) -> None:
     assert errors[0].name() == "_TRANSPORT"
 
 
+@pytest.mark.parametrize("method", ["wait", "take"])
+def test_missing_partition_is_reported_to_the_error_callback(
+    servers: str, is_compiled: bool, method: str
+) -> None:
+    write(servers, Messages("small", [0], [b"a"]), [0])
+    errors: list[Any] = []
+    with closing(consumer_of(servers, "small", 0, error_cb=errors.append)) as source:
+        assert isinstance(source, CompiledPrefetched) == is_compiled
+        source.attach("small", 99)
+        source.consumer.incremental_assign([TopicPartition("small", 99, 0)])
+
+        def is_reported() -> bool:
+            assert not getattr(source, method)(0 if method == "wait" else 1)
+            return any(
+                error.name() == "_UNKNOWN_PARTITION" and "small [99]" in error.str()
+                for error in errors
+            )
+
+        await_condition(is_reported)
+
+
 def test_consumer_with_unread_messages_can_be_dropped(servers: str, is_compiled: bool) -> None:
     write(servers, Messages("unread", [0] * 9, [b"a"] * 9), [0] * 9)
     source = consumer_of(servers, "unread", 1)

@@ -275,6 +275,7 @@ cdef class Sender(_Client):
         cdef Failure* failure = flow_failure_of(self.handle)
         return None if failure == NULL else (failure.err, text_of(failure.topic))
 
+    @cython.boundscheck(True)  # the serialization schema of a user may return too few keys
     def send(self, str topic, values, keys, partitions, timestamps, Py_ssize_t start, Py_ssize_t end):
         """Produce the messages from index `start` up to `end`, and return the index reached.
 

@@ -176,6 +176,14 @@ def test_send_stops_at_an_invalid_message(is_compiled: bool, value: Any, error: 
 
 
 @pytest.mark.parametrize("is_compiled", [True], indirect=True)
+def test_send_does_not_read_beyond_too_few_keys(is_compiled: bool) -> None:
+    producer = BufferedProducer({"bootstrap.servers": UNREACHABLE}, nullcontext)
+    with pytest.raises(IndexError):
+        producer.send(Messages("t", [0], [b"a"], []))
+    producer.close()
+
+
+@pytest.mark.parametrize("is_compiled", [True], indirect=True)
 def test_plain_client_is_used_if_the_plugin_cannot_be_loaded(
     is_compiled: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

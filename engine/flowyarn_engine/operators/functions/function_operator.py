@@ -35,7 +35,7 @@ from flowyarn.datastream.checkpointed import (
 from flowyarn.datastream.operator_specs import OperatorSpec
 from flowyarn.datastream.transformations import FieldKey, FieldSelector, key_field
 from flowyarn.records.batch import RecordBatch
-from flowyarn.records.values import defensive_copy, no_copy
+from flowyarn.records.values import defensive_copies, defensive_copy, no_copy
 from flowyarn_engine.functions.callables import is_ours
 from flowyarn_engine.functions.json_calls import FastJson
 from flowyarn_engine.keys.groups import key_group_range
@@ -128,6 +128,9 @@ def key_reader(key: Any) -> Callable[[RecordBatch], list[Any]]:
         key_types = set(map(type, batch_keys))
         if key_types <= PLAIN_KEYS or _are_usable(batch_keys, key_types):
             return batch_keys
+        if not key_types.isdisjoint((Row, tuple, list)):
+            # A Row in a key may be a part of the record, which a function may mutate.
+            batch_keys = defensive_copies(batch_keys)
         return list(map(normalize_record_key, batch_keys, batch.rows()))
 
     return keys

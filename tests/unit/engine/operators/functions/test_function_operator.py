@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from flowyarn.common.typeinfo import Types
+from flowyarn.common.types import Row
 from flowyarn.datastream.functions import KeySelector
 from flowyarn.datastream.operator_specs import ReduceSpec
 from flowyarn.datastream.transformations import FieldKey
@@ -35,6 +36,16 @@ def test_key_is_extracted_from_each_record_of_a_batch(key, expected) -> None:
 def test_keys_already_attached_to_a_batch_are_used_instead_of_the_key_selector() -> None:
     batch = RecordBatch.from_rows([(1, "a")], keys=["shipped"])
     assert key_reader(FieldKey((0,)))(batch) == ["shipped"]
+
+
+@pytest.mark.parametrize("is_shipped", [False, True])
+@pytest.mark.parametrize("select", [lambda row: row, lambda row: (row, 2)], ids=["row", "tuple"])
+def test_key_does_not_change_with_its_record(select, is_shipped) -> None:
+    record = Row(1)
+    batch = RecordBatch.from_rows([record], keys=[select(record)] if is_shipped else None)
+    keys = key_reader(select)(batch)
+    record[0] = 5
+    assert keys == [select(Row(1))]
 
 
 def test_error_for_invalid_key_names_its_type() -> None:

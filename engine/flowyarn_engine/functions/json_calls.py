@@ -138,8 +138,17 @@ def _compiled(function: FunctionType) -> Callable[..., Any] | None:
     watched = [(function, "__kwdefaults__"), (json, instance_name)]
     watched += [(cls, method) for method in methods]
     if name == "loads":
-        watched += [(instance, "scan_once")]  # the scanner has its own copy of the settings
+        scanner = instance.scan_once  # has its own copy of the settings
+        if any(getattr(scanner, key, False) is not value for key, value in settings.items()):
+            return None
+        watched += [(instance, "scan_once")]
     else:
+        import _json
+
+        for key in ("encode_basestring", "encode_basestring_ascii"):
+            if getattr(json.encoder, key) is not getattr(_json, key):
+                return None
+            watched.append((json.encoder, key))
         watched += [(json, class_name), (json.encoder, "c_make_encoder")]
         watched += [(instance, key) for key in settings]
     attempt = getattr(native.Codec(watched), name)

@@ -161,6 +161,12 @@ PATCHES: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "decode": lambda patch: patch.setattr(json.JSONDecoder, "decode", lambda self, s: 7),
     "encode": lambda patch: patch.setattr(json.JSONEncoder, "encode", lambda self, value: "7"),
     "separator": lambda patch: patch.setattr(json.JSONEncoder, "item_separator", ";"),
+    "scanner": lambda patch: patch.setattr(
+        vars(json)["_default_decoder"],
+        "scan_once",
+        vars(json.JSONDecoder(parse_float=str))["scan_once"],
+    ),
+    "escaping": lambda patch: patch.setattr(json.encoder, "encode_basestring_ascii", repr),
     "defaults": lambda patch: patch.setitem(json.dumps.__kwdefaults__ or {}, "ensure_ascii", False),
 }
 

@@ -49,6 +49,11 @@ cdef extern from *:
     /* The state starts with (original, replacement). Steals the reference to `value`. */
     static PyObject *replaced(PyObject *state, PyObject *value) {
         PyObject *original = PyTuple_GET_ITEM(state, 0), *replacement = PyTuple_GET_ITEM(state, 1);
+        /* A copy of a helper is outdated once the helper's defaults are replaced. */
+        if (PyFunction_Check(replacement)
+            && (PyFunction_GET_DEFAULTS(original) != PyFunction_GET_DEFAULTS(replacement)
+                || PyFunction_GET_KW_DEFAULTS(original) != PyFunction_GET_KW_DEFAULTS(replacement)))
+            return value;
         if (value == original)
             Py_SETREF(value, Py_NewRef(replacement));
         else if (value && PyMethod_Check(value) && PyMethod_GET_FUNCTION(value) == original)

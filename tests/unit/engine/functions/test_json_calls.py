@@ -186,6 +186,15 @@ def test_patched_json_module_is_respected(name: str, is_patched_first: bool) -> 
     assert results == expected != unpatched
 
 
+@pytest.mark.parametrize(("name", "value"), [("__defaults__", (3,)), ("__kwdefaults__", {"m": 3})])
+def test_changed_defaults_of_helper_are_respected(name: str, value: Any) -> None:
+    helper = "import json\ndef parse(s, n=1, *, m=2): return json.loads(s), n, m\n"
+    namespace = module(f"{helper}f = lambda s: parse(s)")
+    fast = with_fast_json(namespace["f"])
+    setattr(namespace["parse"], name, value)
+    assert fast("1") == namespace["f"]("1")
+
+
 def test_function_is_not_copied_while_a_tracer_is_active() -> None:
     function, before = module(SPELLINGS[0])["f"], sys.gettrace()
     sys.settrace(lambda *_: None)

@@ -6,6 +6,7 @@ messages take the row path. See `DeserializationSchema.deserialize_columns` for 
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,7 +15,7 @@ import pyarrow as pa
 
 from flowyarn.common.serialization import DeserializationSchema
 from flowyarn.common.typeinfo import TypeInformation
-from flowyarn.common.types import RowKind
+from flowyarn.common.types import Row, RowKind
 from flowyarn.records.arrow import MESSAGE_INDEX, ROW_KIND, arrow_schema, changelog_from_rows
 from flowyarn.records.batch import RecordBatch
 
@@ -35,7 +36,7 @@ def with_declined_messages(
         declined: The ascending indexes of the other messages.
 
     Returns:
-        The merged batch, or None if a declined message is invalid.
+        The merged batch, or None if a declined message is invalid or columns cannot hold its value.
     """
     if not len(declined):
         return columns
@@ -53,6 +54,8 @@ def with_declined_messages(
     except Exception:  # the caller repeats the row path, and reports the message's position
         return None
 
+    if _has_zoned_time(rows):
+        return None
     field_count = changes.num_columns - 1
     if not field_count:
         return None  # a batch without columns loses its length
@@ -88,6 +91,15 @@ def batch_of(columns: pa.RecordBatch, type_info: TypeInformation) -> RecordBatch
     if kinds is None:
         return RecordBatch.from_columns(columns.select(range(field_count)), type_info)
     return RecordBatch.from_changelog(columns.select(range(field_count + 1)), type_info)
+
+
+def _has_zoned_time(value: Any) -> bool:
+    """Return whether a value is or contains a time with a UTC offset, which Arrow would drop."""
+    if isinstance(value, dict):
+        return _has_zoned_time([*value, *value.values()])
+    if isinstance(value, list | Row):
+        return any(map(_has_zoned_time, value))
+    return isinstance(value, datetime.time) and value.tzinfo is not None
 
 
 def _trailing_columns(columns: pa.RecordBatch, field_count: int) -> tuple[pa.Array | None, Any]:

@@ -45,6 +45,20 @@ def test_invalid_message_results_in_no_columns() -> None:
     assert schema_of(Types.INT()).deserialize_columns([b'{"a":1}', b'{"a":"x"}']) is None
 
 
+@pytest.mark.parametrize(
+    ("field_type", "value"),
+    [
+        (Types.SQL_TIME(), b'"09:30:00+01:00"'),
+        (Types.MAP(Types.STRING(), Types.LIST(Types.SQL_TIME())), b'{"k":["09:30:00Z"]}'),
+    ],
+    ids=["field", "nested"],
+)
+def test_time_with_offset_results_in_no_columns(field_type: TypeInformation, value: bytes) -> None:
+    schema, message = schema_of(field_type), b'{"a":%b}' % value
+    assert "tzinfo" in repr(schema.deserialize(message))
+    assert schema.deserialize_columns([b"{}", message]) is None
+
+
 def test_deep_nesting_is_declined() -> None:
     messages = [b'{"a":' + b"[" * depth + b"]" * depth + b"}" for depth in (63, 64)]
     messages.append(b'{"a":' + b"[" * 1_000_000)

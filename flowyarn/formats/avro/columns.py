@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import pyarrow as pa
 
 from flowyarn.common.typeinfo import TypeInformation
+from flowyarn.errors import ServiceError
 from flowyarn.formats.avro.schema import fastavro_library
 from flowyarn.native.compiled import extension
 from flowyarn.records.arrow import arrow_schema
@@ -105,7 +106,10 @@ class ColumnDecoder:
     def decode(self, messages: list[bytes]) -> tuple[pa.RecordBatch, list[int]] | None:
         """Return the records of the accepted messages, and the indexes of the declined messages.
 
-        The result is None if a writer schema is unavailable.
+        The result is None if a header has no valid writer schema.
+
+        Raises:
+            ServiceError: If the schema registry is unreachable or denies the request.
         """
         try:
             declined = _kernel.decode(self._root, messages, self._header_size, self._readers)
@@ -187,6 +191,8 @@ class _Readers(dict[bytes, "Reader"]):
     def __missing__(self, header: bytes) -> Reader:
         try:
             schema = self._writer_schema(header)
+        except ServiceError:  # no message is at fault, and each further lookup awaits a timeout
+            raise
         except Exception as error:  # the row path repeats the lookup, and reports the message
             raise _UnavailableSchemaError from error
         try:

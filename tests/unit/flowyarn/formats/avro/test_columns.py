@@ -14,6 +14,7 @@ import pyarrow as pa
 import pytest
 
 from flowyarn.common.types import Row
+from flowyarn.errors import ServiceError
 from flowyarn.formats.avro.messages import AvroRowDeserializationSchema
 from flowyarn.formats.avro.rows import AvroRowEncoder, schema_of, table_decoder
 from flowyarn.formats.schema_registry import encode_schema_header
@@ -114,6 +115,16 @@ def test_message_without_known_schema_rejects_the_batch(header: bytes) -> None:
     valid = encode_schema_header(0) + b"\2"
     assert decoder.deserialize_columns([valid, header + b"\2"]) is None
     check_decoding(decoder, [valid])
+
+
+def test_registry_outage_is_raised_at_the_first_lookup() -> None:
+    def writer_schema(header: bytes) -> Any:
+        raise ServiceError("the registry does not answer")
+
+    decoder = table_decoder([RowField("a", DataTypes.INT())], writer_schema)
+    assert decoder is not None
+    with pytest.raises(ServiceError):
+        decoder.decode([b"\0"])
 
 
 @pytest.mark.parametrize("count", [2**40, -(2**63)])

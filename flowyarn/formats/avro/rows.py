@@ -324,6 +324,9 @@ class AvroRowDecoder(DeserializationSchema):
         else:
             self._messages = AvroDeserializationSchema(schema)
 
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: value for name, value in self.__dict__.items() if name != "_decoder"}
+
     def open(self) -> None:
         self._rows = AvroToRowConverter(self._columns, self._is_derived)
 

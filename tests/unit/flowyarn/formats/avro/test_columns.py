@@ -9,6 +9,7 @@ from decimal import Decimal
 from random import Random
 from typing import Any
 
+import cloudpickle
 import fastavro
 import pyarrow as pa
 import pytest
@@ -167,6 +168,12 @@ def test_row_schema_decodes_nested_records_into_columns() -> None:
     expected = [Row(id=1, items=[Row(sku=b"a", weight=0.5)])]
     assert rows_from_columns(columns, rows.get_produced_type()) == expected
     assert pickle.loads(pickle.dumps(rows)).deserialize_all([message]) == expected
+
+
+def test_table_decoder_can_be_pickled_after_use() -> None:
+    decoder = open_decoder([RowField("a", DataTypes.INT())])
+    columns = decoder.deserialize_columns([b"\2\2"])
+    assert pickle.loads(cloudpickle.dumps(decoder)).deserialize_columns([b"\2\2"]) == columns
 
 
 def test_row_schema_with_pickled_field_returns_no_columns() -> None:

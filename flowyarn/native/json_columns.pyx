@@ -1200,21 +1200,27 @@ cdef inline bint is_object(const Token* token) noexcept:
     return token != NULL and token.kind == OBJECT_TOKEN
 
 
+cdef void bind_metadata(Column* table, const Event* event) noexcept:
+    """Find the metadata once per event, because a search per row would take quadratic time."""
+    cdef Column* column = table + table.first_child + table.field_count
+    for _ in range(table.child_count - table.field_count - 2):
+        column.source = member(event.payload if column.in_payload else event.root, column.name)
+        if column.member.start != NULL:
+            column.source = member(column.source, column.member)
+        column += 1
+
+
 cdef bint append_change(
     State* state, Column* table, Event* event, int kind, const Token* row, const Token* overrides
 ) noexcept:
     """Append a row, its metadata, its row kind and the index of its message."""
     cdef Column* column = table + table.first_child + table.field_count
-    cdef const Token* value
     if not (is_object(row) and make_room(state, table)):
         return False
     if not append_fields(state, table, row, overrides):
         return False
     for _ in range(table.child_count - table.field_count - 2):
-        value = member(event.payload if column.in_payload else event.root, column.name)
-        if column.member.start != NULL:
-            value = member(value, column.member)
-        if not append_value(state, column, value):
+        if not append_value(state, column, column.source):
             return False
         column += 1
     if not (append_integer(state, column, kind) and append_integer(state, column + 1, event.index)):
@@ -1274,6 +1280,7 @@ cdef bint append_event(
             operation = &envelope.operations[index]
     if operation == NULL:
         return False
+    bind_metadata(table, event)
     if envelope.old.start != NULL:
         old = member(event.payload, envelope.old)
     if not envelope.has_arrays:

@@ -133,14 +133,15 @@ INTERLEAVE_TIMERS: ConfigOption[bool] = _option(
 BUFFER_TIMEOUT_ENABLED: ConfigOption[bool] = _option(
     "execution.buffer-timeout.enabled", _BOOLEAN, True,
     description="Whether a task sends a partially filled batch of output records downstream once "
-    "`execution.buffer-timeout.interval` has elapsed.",
+    "`execution.buffer-timeout.interval` has elapsed. Sources collect records for that interval "
+    "either way.",
 )
 BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.buffer-timeout.interval", _DURATION, _ms(100), old=("execution.buffer-timeout",),
     description="Latency budget of a job. An unbounded source collects records for up to this time "
-    "and emits them together, which saves CPU time. Other tasks pass them on without a further "
-    "delay, and an idle job processes a record at once. A busy task buffers its output for at "
-    "most this time. 0 disables all of this buffering.",
+    "and emits them together, which saves CPU time. Other tasks pass them on within a few "
+    "milliseconds, and an idle job processes a record at once. A busy task buffers its output for "
+    "at most this time. 0 disables all of this buffering.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
     "sink.commit-interval", _DURATION, _min(1),

@@ -41,8 +41,9 @@ EMIT_STRATEGY: ConfigOption[str] = ConfigOption(
     default="on-periodic",
     choices=("on-periodic", "on-event"),
     description="Strategy for emitting watermarks. With `on-periodic`, the source emits a "
-    "watermark at the interval `pipeline.auto-watermark-interval`. With `on-event`, it emits a "
-    "watermark after each row that advances event time.",
+    "watermark at the interval `pipeline.auto-watermark-interval`. Unless that option is set, a "
+    "lightly loaded source also emits a watermark after each burst of rows. With `on-event`, it "
+    "emits a watermark after each row that advances event time.",
 )
 IDLE_TIMEOUT: ConfigOption[Duration | None] = ConfigOption(
     "scan.watermark.idle-timeout",

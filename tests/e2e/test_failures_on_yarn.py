@@ -263,7 +263,8 @@ def test_job_error_shows_memory_usage_when_yarn_kills_a_container_over_its_limit
     error = ended(job)
 
     assert name in error and "killed by YARN" in error, error
-    assert re.search(r"Current usage: \S+ MB of 512 MB physical memory used", error), error
+    # The NodeManager and skein both report the usage, in different words. Either may be first.
+    assert re.search(r"[\d.]+ MB of 512 MB physical memory used", error), error
     wait_until(lambda: session.task_managers().keys() - {name}, "another TaskManager")
 
 

@@ -223,6 +223,7 @@ def test_containers_are_isolated_from_host(user: User) -> None:
             ),
             "echo PATH=$PATH HOME=$HOME",
             "echo etc=$(stat -c %d /etc)",
+            "unset FLOW_C_LOCALE  # set by `submit`",
             "echo FLOW=$(env | grep -c ^FLOW_) VENV=$VIRTUAL_ENV",
         ]
     )

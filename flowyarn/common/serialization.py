@@ -155,11 +155,12 @@ class DeserializationSchema(ABC):
         Returns:
             A record batch with the records of all messages in order, or None to fall back to
             `deserialize_all`. An implementation must return None if `deserialize` would raise an
-            exception for a message. The batch has one column per field, optionally followed by:
+            exception for a message.
 
-            - `$kind` (int8), the value of each row's `RowKind`. By default, all rows are inserts.
-            - `$message` (int32), the index of each row's message. This column is required unless
-              each message has exactly one row.
+            The batch has one column per field, optionally followed by `$kind` and `$message`.
+            `$kind` (int8) is the value of each row's `RowKind`. By default, all rows are inserts.
+            `$message` (int32) is the index of each row's message. That column is required unless
+            each message has exactly one row.
         """
         return None
 

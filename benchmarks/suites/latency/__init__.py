@@ -15,6 +15,7 @@ from pathlib import Path
 from benchmarks import measure
 from benchmarks.options import Options
 from benchmarks.results import FLOWYARN, Series
+from flowyarn.common.configuration import Configuration
 from flowyarn.config.options import BUFFER_TIMEOUT
 
 
@@ -22,7 +23,8 @@ def run(options: Options) -> Iterator[Series]:
     """Measure the latency in milliseconds and the cores in use at two rates and timeouts."""
     seconds = 1 if options.quick else 6
     rates = map(int, options.cases(["1000", "20000"]) if options.includes(FLOWYARN) else ())
-    for rate, timeout_ms in product(rates, (BUFFER_TIMEOUT.default.to_millis(), 0)):
+    default_ms = Configuration().get(BUFFER_TIMEOUT).to_millis()
+    for rate, timeout_ms in product(rates, (default_ms, 0)):
         values: dict[str, list[float]] = {"p50": [], "p99": [], "cores": []}
         for _ in range(options.rounds):
             startup_s = _run_job(rate, 0, timeout_ms)[1]

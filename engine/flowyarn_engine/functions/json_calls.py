@@ -221,7 +221,8 @@ class _Redirector:
 
     def _loader(self, instruction: dis.Instruction, function: FunctionType) -> object | None:
         """Return an object for `_load_through` if an instruction may load a replaceable callee."""
-        name, namespaces = instruction.argval, (function.__globals__, function.__builtins__)
+        builtins = cast("Any", function).__builtins__  # mypy's cache omits this attribute
+        name, namespaces = instruction.argval, (function.__globals__, builtins)
         is_global = instruction.opname == "LOAD_GLOBAL"
         if is_global and all(type(namespace) is dict for namespace in namespaces):
             callee = function.__globals__.get(name)

@@ -1,46 +1,41 @@
-"""Run a SQL job on YARN for a long time while its processes are killed (see scripts/soak).
+"""Run a SQL job on YARN for a long time, with network faults and kills (see scripts/soak).
 
-The job reads Kafka, computes windows and joins, and commits to Iceberg tables on HDFS every five
-seconds. The test fails unless the output equals DuckDB's result and the resource use levels off.
+The job reads Kafka, computes windows, joins and predictions, and commits to Iceberg tables on HDFS
+every five seconds. The test fails unless the output is exact and the resource use levels off.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import re
+import shutil
 import signal
 import sys
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 from threading import Event
 from typing import Final
 
-import psutil
-from client_environment import create_client_environment
-from company import application_of, succeeded
-from database_server import DatabaseServer
-from hadoop import ENDED, Hadoop, User, running_cluster, wait_until
-from kafka_server import KafkaServer
-from ledger import JOB_MANAGER, JVM, TASK_MANAGER
-from services import service_directory
+import pyarrow.parquet as pq
+from hadoop import ENDED
+from hadoop_hosts import Hdfs, Kafka, PostgreSql, Yarn
+from hosts import Network, missing_requirements
+from processes import await_condition
+from yarn_job import NODE_SITE
 
-from flowyarn.datastream.connectors.iceberg import CatalogLoader
-from tests.soak import events, resources
+from tests.soak import events, forest, resources
+from tests.soak.faults import Faults
 
+_HERE: Final = Path(__file__).parent
+_HADOOP_RELEASE: Final = "3.1.4"
 _SAMPLE_INTERVAL_S: Final = 15
-#: The time that the job has to commit its last results after the input has ended.
-_CATCH_UP_S: Final = 300
-#: For each kind of victim, a word of its command line. Slots are descendants of a TaskManager.
-_VICTIMS: Final = {
-    "slot": TASK_MANAGER,
-    "TaskManager": TASK_MANAGER,
-    "JobManager": JOB_MANAGER,
-    "ApplicationMaster": JVM,
-}
+#: The time that the job has to start, to commit again after a fault, and to commit its last rows.
+_PROGRESS_TIMEOUT_S: Final = 600
+#: The part of a run that has faults. Kills hide leaks, so the processes of the last quarter age.
+_FAULTY_FRACTION: Final = 0.75
 
 
 def _log(message: str) -> None:
@@ -48,116 +43,124 @@ def _log(message: str) -> None:
 
 
 class Soak:
-    """One run of the job on a cluster.
+    """One run of the job, with every server on its own host.
 
     Args:
-        user: The user who runs the job.
-        kafka: The broker for the input topics.
-        database: The server for the Iceberg catalog.
-        seed: The seed for the input and the faults.
+        network: An empty network for the servers.
+        seed: The seed for the input, the model and the faults.
     """
 
-    def __init__(self, user: User, kafka: KafkaServer, database: DatabaseServer, seed: int) -> None:
-        self._user = user
-        self._kafka = kafka
+    def __init__(self, network: Network, seed: int) -> None:
+        self._network = network
         self._seed = seed
-        self._random = Random(seed)
+        self._database = PostgreSql(network)
+        self._kafka = kafka = Kafka(network)
+        hdfs = Hdfs(network, release=_HADOOP_RELEASE)
+        packages = ["flowyarn[iceberg,jdbc,pandas]", "scikit-learn"]
+        self._yarn = Yarn(hdfs, yarn_site=NODE_SITE, packages=packages)
         self._topics = {name: kafka.new_topic(events.PARTITIONS) for name in ("orders", "payments")}
-        self._catalog_uri = f"{database.url}?user=flow&password={database.password}"
-        self._warehouse = user.new_url()
-        options = {"catalog-type": "jdbc", "uri": self._catalog_uri, "warehouse": self._warehouse}
-        self._catalog = CatalogLoader("lake", options)
-        self._application_id = ""
+        self._catalog_uri = f"{self._database.url}?user=flow&password={self._database.password}"
+        self._warehouse = f"{hdfs.url}/user/root/warehouse"
+        self._stop = Event()
 
-    def run(self, duration_s: float, kill_interval_s: float, log_file: Path) -> list[str]:
-        """Run the job, save its logs, and return the problems."""
+    def run(self, duration_s: float, fault_interval_s: float) -> list[str]:
+        """Run the job, and return the problems."""
         inputs = events.generate(duration_s, self._seed)
-        self._submit()
-        stop = Event()
-        try:
-            with ThreadPoolExecutor(1) as pool:
-                arguments = inputs, self._topics, self._kafka.address, stop
-                producing = pool.submit(events.produce, *arguments)
-                try:
-                    samples = self._kill_and_sample(duration_s, kill_interval_s)
-                    producing.result()
-                finally:
-                    stop.set()
-            problems = self._check_output(events.Expected(inputs))
-        finally:
-            log_file.parent.mkdir(parents=True, exist_ok=True)
-            log_file.write_text(self._user.flow("logs", "-yid", self._application_id).stdout)
+        archive = self._network.directory / "model.zip"
+        predictions = forest.train(events.all_features(), self._seed, archive)
+        application_id = self._submit(archive)
+        with ThreadPoolExecutor(2) as pool:
+            try:
+                with self._network.switch.entered():
+                    arguments = inputs, self._topics, self._kafka.address, self._stop
+                    producing = pool.submit(events.produce, *arguments)
+                sampling = pool.submit(self._sample, duration_s)
+                self._inject_faults(application_id, duration_s * _FAULTY_FRACTION, fault_interval_s)
+                samples = sampling.result()
+                producing.result()
+            finally:
+                self._stop.set()
+        problems = self._check_output(application_id, events.Expected(inputs, predictions))
         for name, medians in resources.quarter_medians(samples).items():
             print(f"{name:>15}, median by quarter:", *(f"{value:8.0f}" for value in medians))
         growing = resources.growing_resources(samples)
         return problems + [f"{name} did not level off" for name in growing]
 
-    def _submit(self) -> None:
-        result = self._user.flow(
-            *("run", "-d", "-m", "yarn-cluster", "-p", 2, "-yjm", 1280, "-ytm", 1024),
-            Path(__file__).with_name("job.py"),
-            *("--servers", self._kafka.address),
+    def save_logs(self, directory: Path) -> None:
+        """Copy the logs of all containers. Each run has its own subdirectory."""
+        for node in self._yarn.nodes:
+            shutil.copytree(node.directory / "userlogs", directory, dirs_exist_ok=True)
+
+    def _on_client(self, *command: object) -> str:
+        return self._yarn.client.run(command, timeout_s=_PROGRESS_TIMEOUT_S).stdout
+
+    def _submit(self, model_archive: Path) -> str:
+        output = self._on_client(
+            *("flow", "run", "-d", "-m", "yarn-cluster", "-p", 2),
+            *("-pyfs", forest.__file__, "-pyarch", f"{model_archive}#model"),
+            *(_HERE / "job.py", "--servers", self._kafka.address),
             *(f"--{name}={topic}" for name, topic in self._topics.items()),
             *("--catalog", self._catalog_uri, "--warehouse", self._warehouse),
-            timeout=600,
         )
-        self._application_id = application_of(succeeded(result))
-        _log(f"Started {self._application_id}")
+        application_id: str = re.findall(r"application_\d+_\d+", output)[0]
+        _log(f"Started {application_id} in {self._network.directory}")
+        return application_id
 
-    def _kill_and_sample(self, duration_s: float, interval_s: float) -> list[resources.Sample]:
-        end_s = time.monotonic() + duration_s
-        kill_s = time.monotonic() + interval_s
-        victims, samples = self._victims(), []
-        while time.monotonic() < end_s:
-            time.sleep(_SAMPLE_INTERVAL_S)
-            self._require_running()
-            samples.append(resources.sample(self._user, self._application_id))
+    def _sample(self, duration_s: float) -> list[resources.Sample]:
+        end_s, samples = time.monotonic() + duration_s, []
+        while time.monotonic() < end_s and not self._stop.wait(_SAMPLE_INTERVAL_S):
+            samples.append(resources.sample(self._yarn))
             _log(" ".join(f"{name}={value:.0f}" for name, value in vars(samples[-1]).items()))
-            if time.monotonic() >= kill_s:
-                self._kill(next(victims))
-                kill_s = time.monotonic() + interval_s * self._random.uniform(0.5, 1.5)
         return samples
 
-    def _victims(self) -> Iterator[str]:
-        """Yield the kinds of victims in random order, each once before any is repeated."""
-        while True:
-            yield from self._random.sample(list(_VICTIMS), len(_VICTIMS))
+    def _inject_faults(self, application_id: str, duration_s: float, interval_s: float) -> None:
+        end_s, random = time.monotonic() + duration_s, Random(self._seed)
+        servers = {"Kafka": [self._kafka.host], "catalog": [self._database.host]}
+        faults = Faults(self._yarn, application_id, servers, self._seed)
+        self._await_commits()
+        while time.monotonic() + (pause_s := interval_s * random.uniform(0.5, 1.5)) < end_s:
+            time.sleep(pause_s)
+            faults.inject(_log)
+            start_s = time.monotonic()
+            self._await_commits()
+            _log(f"The job has recovered {time.monotonic() - start_s:.0f} s after the fault")
 
-    def _kill(self, kind: str) -> None:
-        def candidates() -> list[psutil.Process]:
-            processes = self._user.hadoop.processes(self._application_id, _VICTIMS[kind])
-            if kind != "slot":
-                return processes
-            descendants = [child for parent in processes for child in parent.children(True)]
-            # The other descendants are idle helpers, which need less memory.
-            return sorted(descendants, key=lambda child: child.memory_info().rss)[-1:]
+    def _await_commits(self) -> None:
+        """Wait until the job commits steadily.
 
-        process = self._random.choice(wait_until(candidates, f"a {kind} to kill"))
-        process.kill()
-        _log(f"Killed the {kind} with pid {process.pid}")
+        A restart can commit the restored checkpoint, and a compaction also changes the table.
+        """
+        query = "SELECT metadata_location FROM iceberg_tables WHERE table_name = 'paid_orders'"
+        versions: set[tuple[str, ...]] = set()
+
+        def has_progressed() -> bool:
+            self._require_running()
+            versions.update(self._database.query(query))
+            return len(versions) > 3
+
+        await_condition(has_progressed, _PROGRESS_TIMEOUT_S, pause_s=1)
 
     def _require_running(self) -> None:
-        report = self._user.hadoop.application(self._application_id)
+        [report] = self._yarn.applications()
         assert report["state"] not in ENDED, f"the application ended: {report['diagnostics']}"
 
-    def _check_output(self, expected: events.Expected) -> list[str]:
-        def is_complete(table: str) -> bool:
-            snapshot = self._catalog.load_table("soak", table).current_snapshot()
-            rows = int(snapshot.summary["total-records"]) if snapshot else 0
-            return rows >= expected.count(table)
-
-        deadline_s = time.monotonic() + _CATCH_UP_S
-        while not all(map(is_complete, events.TABLES)) and time.monotonic() < deadline_s:
+    def _check_output(self, application_id: str, expected: events.Expected) -> list[str]:
+        read = "python", _HERE / "read_tables.py", self._catalog_uri, self._warehouse
+        deadline_s = time.monotonic() + _PROGRESS_TIMEOUT_S
+        while time.monotonic() < deadline_s:
             self._require_running()
-            time.sleep(1)
+            counts = json.loads(self._on_client(*read, *events.TABLES))
+            if all(count >= expected.count(table) for table, count in counts.items()):
+                break
+            time.sleep(5)
         # Stopping commits any further rows, which would be duplicates.
-        target = "-yid", self._application_id
-        [job_id] = re.findall("[0-9a-f]{32}", succeeded(self._user.flow("list", *target)))
-        succeeded(self._user.flow("stop", *target, "-p", self._user.new_url(), job_id))
-        self._user.hadoop.wait_for_state(self._application_id)
+        target = "-yid", application_id
+        [job_id] = re.findall("[0-9a-f]{32}", self._on_client("flow", "list", *target))
+        self._on_client("flow", "stop", *target, "-p", "hdfs:///savepoints", job_id)
+        self._on_client(*read, *events.TABLES, "--export", self._network.directory)
         problems = []
         for table in events.TABLES:
-            rows = self._catalog.load_table("soak", table).scan().to_arrow()
+            rows = pq.read_table(self._network.directory / f"{table}.parquet")
             missing, surplus = expected.compare(table, rows)
             _log(f"{table}: {len(rows):,} rows, {missing:,} missing, {surplus:,} surplus")
             if missing or surplus:
@@ -170,13 +173,16 @@ def _parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--minutes", type=float, default=60, help="duration of the input (default: 60)")
     add(
-        "--kill-interval", type=float, default=180, help="mean seconds between kills (default: 180)"
+        "--fault-interval",
+        type=float,
+        default=60,
+        help="mean seconds from a recovery to the next fault (default: 60)",
     )
     add("--seed", type=int, default=1, help="seed of the input and the faults (default: 1)")
-    add("--log", type=Path, default="build/soak.log", help="file for the application's logs")
+    add("--logs", type=Path, default="build/soak", help="directory for the application's logs")
     arguments = parser.parse_args()
-    if arguments.minutes < 2:
-        parser.error("--minutes must be at least 2")
+    if arguments.minutes < 10:
+        parser.error("--minutes must be at least 10")
     return arguments
 
 
@@ -184,18 +190,14 @@ def main() -> int:
     """Run the soak test on temporary servers, and return the exit status."""
     arguments = _parse_arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with ExitStack() as stack:
-        directory = stack.enter_context(service_directory())
-        home = directory / "hadoop"
-        client = create_client_environment(directory / "client", "kafka", "iceberg", "jdbc")
-        kafka = stack.enter_context(KafkaServer.running("kafka"))
-        database = stack.enter_context(DatabaseServer.running("postgresql"))
-        stack.enter_context(running_cluster(home))
-        hadoop = Hadoop(
-            home / "conf", home / "bin", directory / "users", directory / "cache", client
-        )
-        soak = Soak(hadoop.user(), kafka, database, arguments.seed)
-        problems = soak.run(arguments.minutes * 60, arguments.kill_interval, arguments.log)
+    if (missing := missing_requirements()) is not None:
+        sys.exit(f"error: the soak test {missing}")
+    with Network() as network:
+        soak = Soak(network, arguments.seed)
+        try:
+            problems = soak.run(arguments.minutes * 60, arguments.fault_interval)
+        finally:
+            soak.save_logs(arguments.logs)
     for problem in problems:
         print(f"FAILED: {problem}")
     return 1 if problems else 0

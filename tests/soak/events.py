@@ -16,6 +16,7 @@ from confluent_kafka import Producer
 PARTITIONS: Final = 3
 _ORDERS_PER_SECOND: Final = 1_000
 _CUSTOMERS: Final = 500
+_AMOUNT_END: Final = 100
 #: The event time of the first order, in epoch milliseconds.
 _START_MS: Final = 1_767_225_600_000
 #: The number of orders that are sent at a time.
@@ -36,6 +37,7 @@ _EXPECTED: Final = {
             p AS (SELECT time_ms // 10000 * 10000 AS start_ms, customer, sum(amount) AS total
                 FROM payments GROUP BY ALL)
         SELECT start_ms, customer, o.total - p.total FROM o JOIN p USING (start_ms, customer)""",
+    "risks": "SELECT id, risk FROM orders JOIN predictions USING (customer, amount)",
 }
 TABLES: Final = tuple(_EXPECTED)
 
@@ -51,12 +53,18 @@ def generate(seconds: float, seed: int) -> dict[str, pa.Table]:
     columns = {
         "id": ids,
         "customer": random.integers(_CUSTOMERS, size=len(ids)),
-        "amount": random.integers(1, 100, len(ids)),
+        "amount": random.integers(1, _AMOUNT_END, len(ids)),
         "time_ms": _START_MS + ids * 1000 // _ORDERS_PER_SECOND,
     }
     paid_ms = columns["time_ms"] + random.integers(20_000, size=len(ids))
     payments = pa.table({**columns, "time_ms": paid_ms}).filter(random.random(len(ids)) < 0.9)
     return {"orders": pa.table(columns), "payments": payments.sort_by("time_ms")}
+
+
+def all_features() -> pa.Table:
+    """Return every combination of the columns `customer` and `amount`."""
+    customers, amounts = np.divmod(np.arange(_CUSTOMERS * _AMOUNT_END), _AMOUNT_END)
+    return pa.table({"customer": customers, "amount": amounts})
 
 
 def produce(events: dict[str, pa.Table], topics: dict[str, str], servers: str, stop: Event) -> None:
@@ -90,10 +98,11 @@ def _chunks(events: dict[str, pa.Table]) -> Iterator[tuple[int, str, pa.Table]]:
 
 
 class Expected:
-    """The output that the job must commit for a set of events."""
+    """The output that the job must commit for a set of events and the model's predictions."""
 
-    def __init__(self, events: dict[str, pa.Table]) -> None:
+    def __init__(self, events: dict[str, pa.Table], predictions: pa.Table) -> None:
         self._database = duckdb.connect()
+        self._database.register("predictions", predictions)
         for name, table in events.items():
             self._database.register(name, table)
         for name, query in _EXPECTED.items():

@@ -1,4 +1,4 @@
-"""The SQL job of the soak test: windows and joins from Kafka to Iceberg."""
+"""The SQL job of the soak test: windows, joins and a model, from Kafka to Iceberg."""
 
 import argparse
 
@@ -37,11 +37,16 @@ for table in (
     "paid_orders (id BIGINT, amount BIGINT, delay_ms BIGINT)",
     "order_totals (start_ms BIGINT, customer BIGINT, orders BIGINT, amounts BIGINT, total BIGINT)",
     "balances (start_ms BIGINT, customer BIGINT, balance BIGINT)",
+    "risks (id BIGINT, risk DOUBLE)",
 ):
     # With the default retention of five days, the number of files could not level off in an hour.
     t_env.execute_sql(
         f"CREATE TABLE lake.soak.{table} WITH ('history.expire.max-snapshot-age-ms' = '120000')"
     )
+
+t_env.execute_sql("""
+    CREATE TEMPORARY MODEL forest INPUT (customer BIGINT, amount BIGINT) OUTPUT (risk DOUBLE)
+    WITH ('provider' = 'python', 'class' = 'forest.Forest', 'path' = 'model/forest.pickle')""")
 
 START_MS = "UNIX_TIMESTAMP(CAST({} AS STRING)) * 1000"
 TOTALS = """
@@ -67,4 +72,8 @@ statements.add_insert_sql(f"""
     FROM ({TOTALS.format("orders")}) AS o JOIN ({TOTALS.format("payments")}) AS p
     ON o.window_start = p.window_start AND o.window_end = p.window_end
         AND o.customer = p.customer""")
+statements.add_insert_sql("""
+    INSERT INTO lake.soak.risks
+    SELECT id, risk FROM ML_PREDICT(TABLE orders, MODEL forest, DESCRIPTOR(customer, amount))
+    WHERE id >= 0""")
 statements.execute()

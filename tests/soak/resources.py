@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import os
 import statistics
-from collections.abc import Sequence
+import subprocess
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Final
 
 import psutil
-from hadoop import User
+from hadoop_hosts import Yarn
+from hosts import Host
 
 #: The factor by which a resource may grow from the second quarter of a run to the last. A resource
 #: that grows in proportion to the time grows by a factor of 2.3.
@@ -27,37 +29,54 @@ class Sample:
         memory_mib: The proportional set size of all processes.
         open_files: The file descriptors of all processes, including sockets.
         hdfs_files: The files and directories in the user's home directory, including the output.
-        local_disk_mib: The size of the NodeManagers' directories, including container logs.
+        local_files: The files and directories in `/tmp` on all nodes, which contains the
+            containers' working directories. YARN's cache of shipped files does not count.
+        local_disk_mib: The disk use of the fullest node, including that cache and the logs.
     """
 
     memory_mib: float
     open_files: int
     hdfs_files: int
+    local_files: int
     local_disk_mib: float
 
 
-def sample(user: User, application_id: str) -> Sample:
-    """Measure the current resource use of an application."""
+def container_processes(nodes: Iterable[Host], containing: str = "") -> Iterator[psutil.Process]:
+    """Yield the processes in YARN containers whose command line contains a string."""
+    for node in nodes:
+        for process in node.processes(containing):
+            with suppress(psutil.Error, OSError):
+                if "CONTAINER_ID" in process.environ():
+                    yield process
+
+
+def sample(yarn: Yarn) -> Sample:
+    """Measure the current resource use of a cluster's only application."""
     memory = open_files = 0
-    for process in user.hadoop.processes(application_id):
-        with suppress(psutil.NoSuchProcess):
+    for process in container_processes(yarn.nodes):
+        with suppress(psutil.Error):
             memory += process.memory_full_info().pss
             open_files += process.num_fds()
-    hdfs_files = 0
-    for _, directories, files in user.hadoop.filesystem.walk(f"/user/{user.name}"):
-        hdfs_files += len(directories) + len(files)
-    disk = sum(map(_size, user.hadoop.conf_dir.parent.glob("data/node*")))
-    return Sample(memory / _MIB, open_files, hdfs_files, disk / _MIB)
+    return Sample(
+        memory_mib=memory / _MIB,
+        open_files=open_files,
+        hdfs_files=yarn.hdfs.count_files("/user/root"),
+        local_files=sum(_count_files(node.directory / "tmp") for node in yarn.nodes),
+        local_disk_mib=max(_size_mib(node.directory) for node in yarn.nodes),
+    )
 
 
-def _size(directory: Path) -> int:
-    """Return the bytes of the files below a directory, without following symbolic links."""
-    size = 0
-    for parent, _, names in os.walk(directory):
-        for name in names:
-            with suppress(FileNotFoundError):
-                size += os.lstat(Path(parent, name)).st_size
-    return size
+def _count_files(directory: Path) -> int:
+    count = 0
+    for _, directories, files in os.walk(directory):
+        directories[:] = [name for name in directories if name != "filecache"]
+        count += len(directories) + len(files)
+    return count
+
+
+def _size_mib(directory: Path) -> int:
+    # `du` fails if a file disappears, but still prints the total.
+    return int(subprocess.run(["du", "-sm", directory], capture_output=True).stdout.split()[0])
 
 
 def quarter_medians(samples: Sequence[Sample]) -> dict[str, list[float]]:

@@ -291,7 +291,7 @@ class Hadoop:
         for process in psutil.process_iter():
             try:
                 ours = mark in process.environ().get("CONTAINER_ID", "")
-                if ours and (not module or _runs(process, module)):
+                if ours and (not module or runs(process, module)):
                     processes.append(process)
             except (psutil.Error, OSError):
                 continue
@@ -362,7 +362,7 @@ class Hadoop:
         return None if state in ENDED else state
 
 
-def _runs(process: psutil.Process, module: str) -> bool:
+def runs(process: psutil.Process, module: str) -> bool:
     """Return whether a process runs a Python module or a Java class."""
     command = process.cmdline()
     # The supervisor has a second `-m`, which names its child.

@@ -1,4 +1,4 @@
-"""Real HDFS, YARN and Kafka on the hosts of a `Network`.
+"""Real HDFS, YARN, Kafka and PostgreSQL on the hosts of a `Network`.
 
 Each class adds its own hosts to the network and starts its daemons. The daemons use their default
 settings, except for sizes and YARN's expiry and retry intervals. They run as root, which is safe
@@ -17,12 +17,13 @@ import shlex
 import subprocess
 import sys
 import urllib.request
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from client_environment import create_client_environment
+from database_server import DatabaseServer
 from deadline import DEADLINE_S
 from hadoop_cluster import distribution
 from hadoop_cluster.configuration import MEMORY_CHECKS, write_directory
@@ -30,7 +31,7 @@ from hadoop_cluster.masters import DATA_NODE, NAME_NODE, NODE_MANAGER, RESOURCE_
 from hosts import ROOT, Host, Network
 from kafka_server import KafkaServer
 from processes import await_condition
-from services import SERVICES
+from services import SERVICES, Service
 
 #: The time without a heartbeat after which YARN gives up on a node. The default is ten minutes.
 #: YARN checks three times per interval, so it may take a third longer. The expiry interval of
@@ -52,6 +53,7 @@ class Hdfs:
     Args:
         data_nodes: The number of DataNodes. Up to three of them store each block.
         hdfs_site: Additional properties for `hdfs-site.xml`.
+        release: The Hadoop version, which also applies to a `Yarn` on this HDFS.
 
     Attributes:
         url: The value of `fs.defaultFS`.
@@ -60,8 +62,14 @@ class Hdfs:
     """
 
     def __init__(
-        self, network: Network, data_nodes: int = 2, hdfs_site: Mapping[str, object] = {}
+        self,
+        network: Network,
+        data_nodes: int = 2,
+        hdfs_site: Mapping[str, object] = {},
+        release: str = distribution.RELEASE,
     ) -> None:
+        self.java_home = distribution.java_home(release)
+        self.jars = [distribution.jars(release), distribution.additions(release)]
         self.network = network
         self.name_node = network.add("namenode")
         self.data_nodes = [network.add(f"datanode{n}") for n in range(1, data_nodes + 1)]
@@ -75,7 +83,7 @@ class Hdfs:
                 "hdfs-site.xml": {"dfs.replication": min(data_nodes, 3), **hdfs_site},
             },
         )
-        command = _command(self.name_node, NAME_NODE, self.conf_dir)
+        command = _command(self.name_node, NAME_NODE, self)
         self.name_node.run([*command, "-format", "-nonInteractive"], timeout_s=START_TIMEOUT_S)
         for host in self.hosts:
             self.start(host)
@@ -87,7 +95,13 @@ class Hdfs:
 
     def start(self, host: Host) -> None:
         """Start the daemon of a host, for example after a reboot, without waiting for it."""
-        _start(host, NAME_NODE if host is self.name_node else DATA_NODE, self.conf_dir)
+        _start(host, NAME_NODE if host is self.name_node else DATA_NODE, self)
+
+    def count_files(self, path: str) -> int:
+        """Return the number of files and directories in a directory tree."""
+        url = f"http://{self.name_node.address}:9870/webhdfs/v1{path}"
+        response = _request(self.network, f"{url}?op=GETCONTENTSUMMARY&user.name=root")
+        return sum(response["ContentSummary"][key] for key in ("fileCount", "directoryCount"))
 
     def _live_data_nodes(self) -> int:
         query = "jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState"
@@ -106,6 +120,7 @@ class Yarn:
         queues: The guaranteed and the maximum capacity of each queue, in percent. With several
             queues, preemption is enabled.
         yarn_site: Additional properties for `yarn-site.xml`.
+        packages: The client's packages in addition to `flowyarn[kafka]`.
     """
 
     def __init__(
@@ -114,6 +129,7 @@ class Yarn:
         nodes: int = 3,
         queues: Mapping[str, tuple[int, int]] = {"default": (100, 100)},
         yarn_site: Mapping[str, object] = {},
+        packages: Sequence[str] = (),
     ) -> None:
         self.hdfs = hdfs
         self.network = network = hdfs.network
@@ -123,7 +139,7 @@ class Yarn:
         site = {
             "yarn.resourcemanager.hostname": self.resource_manager.name,
             "yarn.application.classpath": ",".join(
-                [str(hdfs.conf_dir), *(f"{directory}/*" for directory in _jars())]
+                [str(hdfs.conf_dir), *(f"{directory}/*" for directory in hdfs.jars)]
             ),
             "yarn.nm.liveness-monitor.expiry-interval-ms": EXPIRY_S * 1000,
             # With the default of 30 s, one connection reset would make a node expire.
@@ -135,17 +151,19 @@ class Yarn:
         files = {"yarn-site.xml": site, "capacity-scheduler.xml": _scheduler(queues)}
         write_directory(hdfs.conf_dir, files)
         self.start(self.resource_manager)
-        self._install_client()
+        self._install_client(packages)
         _await_daemons([self.resource_manager], lambda: self.get("info"))
         for node in self.nodes:
             self.start(node)
         self.await_nodes()
 
-    def _install_client(self) -> None:
-        prefix = create_client_environment(self.client.directory / "venv", "kafka")
+    def _install_client(self, packages: Sequence[str]) -> None:
+        prefix = create_client_environment(
+            self.client.directory / "venv", "kafka", packages=packages
+        )
         home = self.hdfs.conf_dir.parent
         (home / "bin").mkdir()
-        distribution.write_commands(home, self.hdfs.conf_dir, _jars(), distribution.java_home())
+        distribution.write_commands(home, self.hdfs.conf_dir, self.hdfs.jars, self.hdfs.java_home)
         conf_dir = self.client.directory / "conf"
         conf_dir.mkdir()
         (conf_dir / "flow-conf.yaml").touch()
@@ -159,17 +177,17 @@ class Yarn:
     def start(self, host: Host) -> None:
         """Start the daemon of a host, for example after a reboot, without waiting for it."""
         if host is self.resource_manager:
-            _start(host, RESOURCE_MANAGER, self.hdfs.conf_dir)
+            _start(host, RESOURCE_MANAGER, self.hdfs)
             return
         hidden = [Path(sys.prefix), ROOT, self.client.directory]
         if not sys.base_prefix.startswith("/usr"):
             hidden.append(Path(sys.base_prefix))
-        _start(host, NODE_MANAGER, self.hdfs.conf_dir, hidden)
+        _start(host, NODE_MANAGER, self.hdfs, hidden)
 
     def start_web_proxy(self) -> None:
         """Start the standalone proxy of a cluster that is configured with `WEB_PROXY`."""
         host = self.network.add("webproxy")
-        _start(host, _WEB_PROXY_SERVER, self.hdfs.conf_dir)
+        _start(host, _WEB_PROXY_SERVER, self.hdfs)
         _await_daemons([host], lambda: host.run("ss -Hltn sport = 9099").stdout)
 
     def get(self, path: str) -> Any:
@@ -230,7 +248,25 @@ class Yarn:
         return f"http://{self.resource_manager.address}:8088/ws/v1/cluster/{path}"
 
 
-class Kafka(KafkaServer):
+class _HostedService(Service):
+    """A server of `scripts/services` on its own host."""
+
+    host: Host
+
+    def _start_on_host(self) -> None:
+        self._environ[f"{self._name.upper()}_HOST"] = self.host.address
+        subprocess.run([SERVICES, "install", self._name], check=True)  # the hosts cannot download
+        self.start()
+
+    def _script(
+        self, action: str, *flags: str, **settings: str
+    ) -> subprocess.CompletedProcess[str]:
+        command = [SERVICES, action, self._name, *flags]
+        environ = self._environ | settings
+        return self.host.run(command, check=False, environ=environ, timeout_s=START_TIMEOUT_S)
+
+
+class Kafka(_HostedService, KafkaServer):
     """A broker on the host `kafka`. Its methods reach the broker even during faults.
 
     Create further clients inside `with network.switch.entered()`.
@@ -241,9 +277,7 @@ class Kafka(KafkaServer):
         super().__init__("kafka", self.host.directory)
         self.address = f"{self.host.address}:{self.port}"
         self._switch = network.switch
-        self._environ["KAFKA_HOST"] = self.host.address
-        subprocess.run([SERVICES, "install", "kafka"], check=True)  # the hosts cannot download
-        self.start()
+        self._start_on_host()
 
     def new_topic(self, partitions: int = 1, *, name: str = "", **config: str) -> str:
         with self._switch.entered():
@@ -262,16 +296,20 @@ class Kafka(KafkaServer):
         # The PID file contains an ID of the host's PID namespace.
         return self.host.processes("kafka.Kafka")[0].pid
 
-    def _script(
-        self, action: str, *flags: str, **settings: str
-    ) -> subprocess.CompletedProcess[str]:
-        command = [SERVICES, action, "kafka", *flags]
-        environ = self._environ | settings
-        return self.host.run(command, check=False, environ=environ, timeout_s=START_TIMEOUT_S)
 
+class PostgreSql(_HostedService, DatabaseServer):
+    """A database on the host `postgresql`. `query` reaches the server even during faults."""
 
-def _jars() -> list[Path]:
-    return [distribution.jars(distribution.RELEASE), distribution.additions(distribution.RELEASE)]
+    def __init__(self, network: Network) -> None:
+        self.host = network.add("postgresql")
+        super().__init__("postgresql", self.host.directory)
+        self.url = f"jdbc:postgresql://{self.host.address}:{self.port}/flow"
+        self._switch = network.switch
+        self._start_on_host()
+
+    def query(self, sql: str) -> list[tuple[Any, ...]]:
+        with self._switch.entered():
+            return super().query(sql)
 
 
 def _scheduler(queues: Mapping[str, tuple[int, int]]) -> Mapping[str, object]:
@@ -289,19 +327,19 @@ def _scheduler(queues: Mapping[str, tuple[int, int]]) -> Mapping[str, object]:
     return properties
 
 
-def _command(host: Host, daemon: Master, conf_dir: Path) -> list[str]:
+def _command(host: Host, daemon: Master, hdfs: Hdfs) -> list[str]:
     options = [f"-D{project}.log.dir={host.directory}" for project in ("hadoop", "yarn")]
-    return daemon.command(distribution.java_home(), _jars(), conf_dir, options)
+    return daemon.command(hdfs.java_home, hdfs.jars, hdfs.conf_dir, options)
 
 
-def _start(host: Host, daemon: Master, conf_dir: Path, hidden: Iterable[Path] = ()) -> None:
+def _start(host: Host, daemon: Master, hdfs: Hdfs, hidden: Iterable[Path] = ()) -> None:
     """Start a daemon. The `hidden` directories are empty for the daemon and its children."""
     script = [shlex.join(["mount", "-t", "tmpfs", "hidden", str(path)]) for path in hidden]
-    script.append(f"exec {shlex.join(_command(host, daemon, conf_dir))}")
+    script.append(f"exec {shlex.join(_command(host, daemon, hdfs))}")
     environ = {
         "PATH": _SYSTEM_PATH,
-        "JAVA_HOME": str(distribution.java_home()),
-        "HADOOP_CONF_DIR": str(conf_dir),
+        "JAVA_HOME": str(hdfs.java_home),
+        **hdfs.environ,
     }
     host.start(["unshare", "--mount", "bash", "-ec", "\n".join(script)], "hadoop.log", environ)
 

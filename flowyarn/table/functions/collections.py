@@ -52,7 +52,7 @@ def _row_type(types: Sequence[DataType]) -> DataType:
     return RowType([RowField(f"EXPR${n}", data_type) for n, data_type in enumerate(types)], False)
 
 
-@builtin("ROW", "any*", _row_type, strict=False)
+@builtin("ROW", "any*", _row_type, strict=False, never_raises=True)
 def make_row(*values: Any) -> tuple[Any, ...]:
     """Create a row from the arguments."""
     return values
@@ -77,7 +77,7 @@ def item(collection: Any, key: Any) -> Any:
     return collection[key - 1] if 0 < key <= len(collection) else None
 
 
-@builtin("FIELD", "any, word", lambda types: types[1], may_be_null=True)
+@builtin("FIELD", "any, word", lambda types: types[1], may_be_null=True, never_raises=True)
 def field(row: Any, index: int) -> Any:
     """Return the field of a row at a 0-based index."""
     return row[index]
@@ -87,7 +87,7 @@ def _size_type(types: Sequence[DataType]) -> DataType | None:
     return DataTypes.INT() if types[0].name in ("ARRAY", "MAP", "MULTISET", "NULL") else None
 
 
-@builtin("CARDINALITY", "any", _size_type)
+@builtin("CARDINALITY", "any", _size_type, never_raises=True)
 def cardinality(collection: Any) -> int:
     """Return the number of elements in a collection."""
     return len(collection)

@@ -34,6 +34,7 @@ def _coalesce_source(types: Sequence[DataType], result: DataType) -> str:
     strict=False,
     source=_coalesce_source,
     coercion="common",
+    never_raises=True,
 )
 def coalesce(*values: Any) -> Any:
     """Return the first value that is not NULL."""
@@ -47,7 +48,9 @@ def _nullable_first(types: Sequence[DataType]) -> DataType | None:
     return with_nullability(types[0], True) if comparable_type(*types) else None
 
 
-@builtin("NULLIF", "any, any", _nullable_first, strict=False, coercion="compared")
+@builtin(
+    "NULLIF", "any, any", _nullable_first, strict=False, coercion="compared", never_raises=True
+)
 def null_if(value: Any, other: Any) -> Any:
     """Return `value`, or NULL if it equals `other`."""
     return None if value == other else value
@@ -64,6 +67,7 @@ def _branches(types: Sequence[DataType]) -> DataType | None:
     strict=False,
     source=lambda types, result: "({1} if {0} else {2})",
     coercion="common",
+    never_raises=True,
 )
 def choose(condition: bool | None, yes: Any, no: Any) -> Any:
     """Return `yes` if the condition is true, and `no` otherwise."""
@@ -74,13 +78,13 @@ def _ordered_type(types: Sequence[DataType]) -> DataType | None:
     return None if any(map(is_nested, types)) else common_type(types)
 
 
-@builtin("GREATEST", "any, any*", _ordered_type, coercion="common")
+@builtin("GREATEST", "any, any*", _ordered_type, coercion="common", never_raises=True)
 def greatest(*values: Any) -> Any:
     """Return the greatest value. The SQL result is NULL if any argument is NULL."""
     return reduce(greater, values)
 
 
-@builtin("LEAST", "any, any*", _ordered_type, coercion="common")
+@builtin("LEAST", "any, any*", _ordered_type, coercion="common", never_raises=True)
 def least(*values: Any) -> Any:
     """Return the least value. The SQL result is NULL if any argument is NULL."""
     return reduce(lesser, values)

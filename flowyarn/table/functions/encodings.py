@@ -202,7 +202,7 @@ _BUCKET_VALUES: Final[dict[str, Callable[[Any], object]]] = {
 BUCKET_HASH_TYPES: Final = (*BYTES, *_BUCKET_VALUES)
 
 
-@builtin("$BUCKET_HASH", "any", DataTypes.BIGINT(), typed=True)
+@builtin("$BUCKET_HASH", "any", DataTypes.BIGINT(), typed=True, never_raises=True)
 def bucket_hash(types: Sequence[DataType]) -> Callable[[Any], int]:
     """Return a hash function whose result is equal for equal SQL values, such as 0.0 and -0.0.
 

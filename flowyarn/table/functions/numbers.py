@@ -104,7 +104,7 @@ def e() -> float:
     return math.e
 
 
-@builtin("ABS", "number", first, rounds_result=True)
+@builtin("ABS", "number", first, rounds_result=True, never_raises=True)
 def absolute(value: Any) -> Any:
     """Return the absolute value of a number."""
     return value.copy_abs() if isinstance(value, Decimal) else abs(value)

@@ -127,7 +127,7 @@ def _if_signed(types: Sequence[DataType]) -> DataType | None:
     return types[0] if types[0].name in ("NULL", *NUMBERS, *INTERVALS) else None
 
 
-@builtin("NEGATE", "any", _if_signed, rounds_result=True)
+@builtin("NEGATE", "any", _if_signed, rounds_result=True, never_raises=True)
 def negate(value: Any) -> Any:
     """Negate a number or an interval."""
     return EXACT.minus(value) if isinstance(value, Decimal) else -value
@@ -167,13 +167,27 @@ def _equality_source(python: str) -> Callable[[Sequence[DataType], DataType], st
     return lambda types, result: None if any(map(is_nested, types)) else f"({{0}} {python} {{1}})"
 
 
-@builtin("=", "any, any", _comparable, source=_equality_source("=="), coercion="compared")
+@builtin(
+    "=",
+    "any, any",
+    _comparable,
+    source=_equality_source("=="),
+    coercion="compared",
+    never_raises=True,
+)
 def equals(left: Any, right: Any) -> bool:
     """Return whether two nested values are equal."""
     return bool(canonical(left) == canonical(right))
 
 
-@builtin("<>", "any, any", _comparable, source=_equality_source("!="), coercion="compared")
+@builtin(
+    "<>",
+    "any, any",
+    _comparable,
+    source=_equality_source("!="),
+    coercion="compared",
+    never_raises=True,
+)
 def differs(left: Any, right: Any) -> bool:
     """Return whether two nested values differ."""
     return not equals(left, right)
@@ -191,6 +205,7 @@ for _sign, _function, _python in (
         _ordered,
         source=lambda types, result, python=_python: f"({{0}} {python} {{1}})",
         coercion="compared",
+        never_raises=True,
     )(_function)
 
 
@@ -205,6 +220,7 @@ def _comparable_not_null(types: Sequence[DataType]) -> DataType | None:
     strict=False,
     source=_equality_source("=="),
     coercion="compared",
+    never_raises=True,
 )
 def is_same(left: Any, right: Any) -> bool:
     """Return whether two values are equal, treating NULL as equal to NULL."""
@@ -218,6 +234,7 @@ def is_same(left: Any, right: Any) -> bool:
     strict=False,
     source=_equality_source("!="),
     coercion="compared",
+    never_raises=True,
 )
 def is_distinct(left: Any, right: Any) -> bool:
     """Return whether two values differ, treating NULL as equal to NULL."""
@@ -230,6 +247,7 @@ def is_distinct(left: Any, right: Any) -> bool:
     DataTypes.BOOLEAN(False),
     strict=False,
     source=lambda types, result: "({0} is None)" if types[0].nullable else "False",
+    never_raises=True,
 )
 def is_null(value: Any) -> bool:
     """Return whether a value is NULL."""
@@ -242,6 +260,7 @@ def is_null(value: Any) -> bool:
     DataTypes.BOOLEAN(False),
     strict=False,
     source=lambda types, result: "({0} is True)",
+    never_raises=True,
 )
 def is_true(value: bool | None) -> bool:
     """Return whether a value is TRUE rather than FALSE or NULL."""
@@ -254,6 +273,7 @@ def is_true(value: bool | None) -> bool:
     DataTypes.BOOLEAN(False),
     strict=False,
     source=lambda types, result: "({0} is False)",
+    never_raises=True,
 )
 def is_false(value: bool | None) -> bool:
     """Return whether a value is FALSE rather than TRUE or NULL."""
@@ -269,7 +289,7 @@ def _in_type(types: Sequence[DataType]) -> DataType | None:
 _NESTED: Final = (list, tuple, dict, Row)
 
 
-@builtin("IN", "any, any, any*", _in_type, strict=False, coercion="compared")
+@builtin("IN", "any, any, any*", _in_type, strict=False, coercion="compared", never_raises=True)
 def is_in(value: Any, *choices: Any) -> bool | None:
     """Return whether `value` is among `choices`.
 
@@ -287,7 +307,7 @@ def is_in(value: Any, *choices: Any) -> bool | None:
 # ---------------------------------------------------------------------------------------- logic
 
 
-@builtin("NOT", "boolean", _BOOLEAN, source=lambda types, result: "(not {0})")
+@builtin("NOT", "boolean", _BOOLEAN, source=lambda types, result: "(not {0})", never_raises=True)
 def negation(value: bool) -> bool:
     """Return the logical negation of a value."""
     return not value
@@ -299,7 +319,7 @@ def _logical(types: Sequence[DataType]) -> DataType:
 
 #: AND and OR are usually not called: `flowyarn.table.runtime.evaluation` generates code for them
 #: that skips the second operand if the first decides.
-@builtin("AND", "boolean, boolean", _logical, strict=False)
+@builtin("AND", "boolean, boolean", _logical, strict=False, never_raises=True)
 def both(left: bool | None, right: bool | None) -> bool | None:
     """Return the AND of two values in three-valued logic."""
     if left is False or right is False:
@@ -307,7 +327,7 @@ def both(left: bool | None, right: bool | None) -> bool | None:
     return None if left is None or right is None else True
 
 
-@builtin("OR", "boolean, boolean", _logical, strict=False)
+@builtin("OR", "boolean, boolean", _logical, strict=False, never_raises=True)
 def either(left: bool | None, right: bool | None) -> bool | None:
     """Return the OR of two values in three-valued logic."""
     if left is True or right is True:

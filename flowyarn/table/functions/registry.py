@@ -62,6 +62,9 @@ class BuiltIn:
         function: The implementation, which receives the argument values.
         strict: Whether a NULL argument yields NULL without calling the function.
         may_be_null: Whether the result can be NULL for non-NULL arguments.
+        never_raises: Whether the planner may rely on a result for all arguments, and so evaluate a
+            call for rows that the query excludes. Changing this for a released function can move
+            filters and add join keys, which are part of the identity of state.
         zoned: Whether the function receives the session time zone, a `tzinfo`, before its
             arguments.
         source: An optional code generator. It receives the argument types and the result type, and
@@ -96,6 +99,7 @@ class BuiltIn:
     function: Callable[..., Any]
     strict: bool = True
     may_be_null: bool = False
+    never_raises: bool = False
     zoned: bool = False
     source: Callable[[Sequence[DataType], DataType], str | None] | None = None
     rounds_result: bool = False

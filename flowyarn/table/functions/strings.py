@@ -19,13 +19,13 @@ _WORD = re.compile("[a-zA-Z0-9]+")
 _WHITESPACE = re.compile(r"[^\S\x85\xa0\u2007\u202f]")
 
 
-@builtin("||", "text, text", _TEXT, source=lambda types, result: "({0} + {1})")
+@builtin("||", "text, text", _TEXT, source=lambda types, result: "({0} + {1})", never_raises=True)
 def join_two(left: str, right: str) -> str:
     """Concatenate two strings."""
     return left + right
 
 
-@builtin("CONCAT", "text*", _TEXT)
+@builtin("CONCAT", "text*", _TEXT, never_raises=True)
 def concat(*strings: str) -> str:
     """Concatenate strings. The SQL result is NULL if any argument is NULL."""
     return "".join(strings)
@@ -39,24 +39,25 @@ def concat_ws(separator: str | None, *strings: str | None) -> str | None:
     return separator.join([text for text in strings if text is not None])
 
 
+# The aliases LENGTH, UCASE and LCASE lack `never_raises`, so that existing jobs keep their plans.
+@builtin("LENGTH", "text", _INT, source=lambda *_: "len({0})")
 @builtin(
-    "CHAR_LENGTH, CHARACTER_LENGTH, LENGTH",
-    "text",
-    _INT,
-    source=lambda types, result: "len({0})",
+    "CHAR_LENGTH, CHARACTER_LENGTH", "text", _INT, source=lambda *_: "len({0})", never_raises=True
 )
 def length(text: str) -> int:
     """Return the number of characters in a string."""
     return len(text)
 
 
-@builtin("UPPER, UCASE", "text", _TEXT, source=lambda types, result: "{0}.upper()")
+@builtin("UCASE", "text", _TEXT, source=lambda *_: "{0}.upper()")
+@builtin("UPPER", "text", _TEXT, source=lambda *_: "{0}.upper()", never_raises=True)
 def upper(text: str) -> str:
     """Convert a string to uppercase."""
     return text.upper()
 
 
-@builtin("LOWER, LCASE", "text", _TEXT, source=lambda types, result: "{0}.lower()")
+@builtin("LCASE", "text", _TEXT, source=lambda *_: "{0}.lower()")
+@builtin("LOWER", "text", _TEXT, source=lambda *_: "{0}.lower()", never_raises=True)
 def lower(text: str) -> str:
     """Convert a string to lowercase."""
     return text.lower()
@@ -94,7 +95,7 @@ def both_trim(text: str, characters: str = " ") -> str:
     return text.strip(characters)
 
 
-@builtin("SUBSTRING, SUBSTR", "text, integer, integer?", _TEXT, may_be_null=True)
+@builtin("SUBSTRING, SUBSTR", "text, integer, integer?", _TEXT, may_be_null=True, never_raises=True)
 def substring(text: str, start: int, count: int | None = None) -> str | None:
     """Return the substring that begins at `start` (1 is the first character, -1 the last)."""
     if count is not None and count < 0:
@@ -145,13 +146,13 @@ def _affix_type(types: Sequence[DataType]) -> DataType | None:
     return DataTypes.BOOLEAN() if len(is_bytes) < 2 else None
 
 
-@builtin("STARTSWITH", "text or bytes, text or bytes", _affix_type)
+@builtin("STARTSWITH", "text or bytes, text or bytes", _affix_type, never_raises=True)
 def starts_with(value: Any, prefix: Any) -> bool:
     """Return whether a string or bytes start with `prefix`."""
     return bool(value.startswith(prefix))
 
 
-@builtin("ENDSWITH", "text or bytes, text or bytes", _affix_type)
+@builtin("ENDSWITH", "text or bytes, text or bytes", _affix_type, never_raises=True)
 def ends_with(value: Any, suffix: Any) -> bool:
     """Return whether a string or bytes end with `suffix`."""
     return bool(value.endswith(suffix))

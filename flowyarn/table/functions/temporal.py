@@ -328,16 +328,24 @@ def extract(types: Sequence[DataType]) -> Callable[[str, Any], int]:
     return lambda unit, value: fields[unit](value)
 
 
-def _register_field(name: str, unit: str) -> None:
+def _register_field(name: str, unit: str, never_raises: bool = False) -> None:
     builtin(
-        name, "temporal", first, by_value=lambda types, _: _field_type(unit, types[0]), typed=True
+        name,
+        "temporal",
+        first,
+        by_value=lambda types, _: _field_type(unit, types[0]),
+        typed=True,
+        never_raises=never_raises,
     )(lambda types: _FIELDS[types[0].name][unit])
 
 
-for _unit in ("YEAR", "QUARTER", "MONTH", "WEEK", "HOUR", "MINUTE", "SECOND"):
+for _unit in ("YEAR", "QUARTER", "MONTH"):
+    _register_field(_unit, _unit, never_raises=True)
+for _unit in ("WEEK", "HOUR", "MINUTE", "SECOND"):
     _register_field(_unit, _unit)
-for _name, _unit in (("DAYOFYEAR", "DOY"), ("DAYOFMONTH", "DAY"), ("DAYOFWEEK", "DOW")):
-    _register_field(_name, _unit)
+_register_field("DAYOFYEAR", "DOY")
+_register_field("DAYOFMONTH", "DAY", never_raises=True)
+_register_field("DAYOFWEEK", "DOW")
 
 
 # -------------------------------------------------------------------------------------- rounding

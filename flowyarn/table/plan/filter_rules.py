@@ -21,14 +21,6 @@ PUSHDOWN: Final = "filter-pushdown"
 #: The volatile functions that do not merely read a clock.
 _RANDOM_FUNCTIONS: Final = frozenset({"RAND", "RAND_INTEGER", "UUID"})
 COMPARISONS: Final = frozenset({"=", "<>", "<", "<=", ">", ">="})
-#: The functions that return a result for all arguments. Every other function is assumed to raise.
-_TOTAL_FUNCTIONS: Final = COMPARISONS | {
-    *("AND", "OR", "NOT", "IN", "IS NULL", "IS TRUE", "IS FALSE"),
-    *("IS DISTINCT FROM", "IS NOT DISTINCT FROM", "COALESCE", "IFNULL", "NULLIF", "IF"),
-    *("GREATEST", "LEAST", "FIELD", "ROW", "CARDINALITY", "ABS", "NEGATE"),
-    *("UPPER", "LOWER", "CHAR_LENGTH", "CHARACTER_LENGTH", "SUBSTRING", "SUBSTR", "||", "CONCAT"),
-    *("STARTSWITH", "ENDSWITH", "YEAR", "QUARTER", "MONTH", "DAYOFMONTH", "$BUCKET_HASH"),
-}
 
 
 def can_raise(expression: Expression) -> bool:
@@ -52,7 +44,7 @@ def _is_total(node: Expression) -> bool:
         pattern = node.arguments[1]
         is_plain = isinstance(pattern, Constant) and "\\" not in (pattern.value or "")
         return is_plain and len(node.arguments) == 2
-    return node.function in _TOTAL_FUNCTIONS
+    return built_ins()[node.function].never_raises
 
 
 def _is_total_cast(source: str, target: str) -> bool:

@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import logging
 import os
-import secrets
 import socket
 import sys
 import tempfile
@@ -31,12 +30,11 @@ from flowyarn.errors import (
     OutputError,
 )
 from flowyarn.system.addresses import host_and_port, is_loopback
-from flowyarn.system.clock import SystemClock
 from flowyarn.system.run_directory import ADDRESS_FILES, socket_path
 from flowyarn.system.text import printable
 from flowyarn.version import __version__
 from flowyarn_engine.checkpoint.store import NotLeaderError
-from flowyarn_engine.coordination.process import CoordinatorProcesses
+from flowyarn_engine.entrypoint.assembly import coordinator_sinks, create_job_manager, new_epoch
 from flowyarn_engine.entrypoint.encryption import internal_certificates
 from flowyarn_engine.entrypoint.high_availability import (
     cluster_directory,
@@ -69,17 +67,13 @@ from flowyarn_engine.entrypoint.rest_servers import (
 from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import temporary_storage
-from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
 from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
-from flowyarn_engine.rest.archive_responses import archived_responses
 from flowyarn_engine.rest.server import create_app
-from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import read_or_create_secret
 from flowyarn_engine.rpc.grpc_link import ControlServer
 from flowyarn_engine.rpc.zookeeper import LeaderAddress, is_elected
-from flowyarn_engine.taskmanager.diagnostics.output import tagged, to_stderr, to_stdout
-from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, ProcessLauncher
+from flowyarn_engine.taskmanager.process.slot_launcher import ProcessLauncher
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.job_manager")
 
@@ -243,21 +237,15 @@ async def _lead(
         # The launcher's zygote (the template process that it forks from) removes the blob
         # directory, even if this process is killed.
         launcher.remove_at_end(Path(blobs))
-        job_manager = JobManager(
+        job_manager = create_job_manager(
             configuration,
-            SystemClock(),
-            epoch=f"{persistence.epoch if persistence else 0}-{secrets.token_hex(8)}",
-            coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
+            epoch=new_epoch(persistence),
+            launcher=launcher,
             blob_directory=Path(blobs),
             checkpoints=checkpoints,
             persistence=persistence,
             driver=leader_context and leader_context.driver,
             workers=leader_context and leader_context.workers,
-            archivist=Archivist(
-                partial(archived_responses, configuration=configuration),
-                configuration.get(options.ARCHIVE_DIRECTORY),
-                int(configuration.get(options.ARCHIVE_PERMISSIONS), 8),
-            ),
         )
         owners = [resources.enter_context(leader_context.listener)] if leader_context else []
         work = partial(framework.run, job_manager) if framework else None
@@ -424,15 +412,6 @@ def _record_suspended_jobs(job_manager: JobManager) -> None:
     with contextlib.suppress(OSError):
         path = Path(directory, f"flowyarn-{os.getpid()}-standalone.left")
         path.write_text(printable("\n".join(lines), lines=True) + "\n")
-
-
-def coordinator_sinks(start: pb.StartSlot) -> OutputSinks:
-    """Return the destinations for a coordinator process's stdout and stderr.
-
-    The output is tagged with the slot ID and printed to this process's stdout and stderr.
-    """
-    tag = f"[{start.slot_id}]"
-    return OutputSinks(tagged(tag, to_stdout), tagged(tag, to_stderr))
 
 
 def main() -> int:

@@ -45,17 +45,15 @@ from flowyarn.hadoop.archive_leases import renew_lease
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.job_records import JobRecords
 from flowyarn.system.addresses import is_loopback, is_wildcard
-from flowyarn.system.clock import SystemClock
 from flowyarn.system.run_directory import FAILED_CALLS_VARIABLE
 from flowyarn.version import __version__
-from flowyarn_engine.coordination.process import CoordinatorProcesses
+from flowyarn_engine.entrypoint.assembly import coordinator_sinks, create_job_manager, new_epoch
 from flowyarn_engine.entrypoint.encryption import (
     ANYWHERE,
     internal_certificates,
     rest_encryption,
 )
 from flowyarn_engine.entrypoint.high_availability import take_over
-from flowyarn_engine.entrypoint.job_manager import coordinator_sinks
 from flowyarn_engine.entrypoint.listening import rest_sockets
 from flowyarn_engine.entrypoint.memory_watch import watching_memory
 from flowyarn_engine.entrypoint.modes import (
@@ -80,13 +78,11 @@ from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import DEAD_LETTERS, DefaultStorage
-from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
 from flowyarn_engine.jobmanager.monitoring.views import JobView
 from flowyarn_engine.jobmanager.settings import worker_settings
 from flowyarn_engine.jobmanager.storage.failed_call_store import archive_of
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
-from flowyarn_engine.rest.archive_responses import archived_responses
 from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rest.server import SKEIN_ROUTE, create_app, create_proxied_app
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -267,9 +263,7 @@ class _Attempt:
         """Start the servers and the JobManager, run the deployment mode, and shut down."""
         container, configuration = self._container, self._configuration
         persistence = await self._take_over()
-        # `persistence.epoch` increases with each JobManager that takes over the job store, across
-        # all YARN attempts.
-        epoch = f"{persistence.epoch}-{secrets.token_hex(8)}"
+        epoch = new_epoch(persistence)
         control = ControlServer(
             secret=self._secret,
             epoch=epoch,
@@ -280,27 +274,12 @@ class _Attempt:
         port, has_previous_port = self._listen(control)
         rpc = f"{container.host}:{port}"
         survivors = await self._yarn.call(partial(self._yarn.survivors, has_previous_port))
-        if survivors:
-            logger.info("Adopting TaskManagers %s", ", ".join(survivors))
-        own_ip = await asyncio.to_thread(_own_ip, configuration, container)
-        job_manager_mib = self._specification.master_memory_mib
-        checks_queue = configuration.get(options.YARN_QUEUE_CHECK)
-        driver = YarnDriver(
-            self._yarn,
-            {"FLOW_JOBMANAGER": rpc, JOB_MANAGER_IP_VARIABLE: own_ip},
-            memory_mib=self._specification.worker_memory_mib,
-            application_id=container.application_id,
-            resource_managers=yarn_rest.resource_managers(),
-            job_manager_mib=job_manager_mib if checks_queue else None,
-            directory=await self._files,
-        )
-        driver.adopt(survivors)
-        job_manager = JobManager(
+        driver = await self._create_driver(rpc, survivors)
+        job_manager = create_job_manager(
             configuration,
-            SystemClock(),
             epoch=epoch,
             restarts=persistence.epoch - 1,
-            coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
+            launcher=launcher,
             blob_directory=blobs,
             checkpoints=DefaultStorage(
                 f"{self._specification.base_url}/checkpoints",
@@ -317,11 +296,7 @@ class _Attempt:
                 prefix=f"taskmanager-{persistence.epoch}-",
                 adopted=survivors,
             ),
-            archivist=Archivist(
-                partial(archived_responses, configuration=configuration, logs=_logs(container)),
-                configuration.get(options.ARCHIVE_DIRECTORY),
-                int(configuration.get(options.ARCHIVE_PERMISSIONS), 8),
-            ),
+            logs=_logs(container),
         )
         listeners = rest_sockets(configuration)
         rest_port = listeners[0].getsockname()[1]
@@ -372,6 +347,26 @@ class _Attempt:
             if not killed:
                 await control.stop()
                 await asyncio.gather(direct.close(), proxied.close())
+
+    async def _create_driver(self, rpc: str, survivors: dict[str, str]) -> YarnDriver:
+        """Create the driver, and adopt the TaskManagers of the previous JobManager."""
+        container, configuration = self._container, self._configuration
+        if survivors:
+            logger.info("Adopting TaskManagers %s", ", ".join(survivors))
+        own_ip = await asyncio.to_thread(_own_ip, configuration, container)
+        job_manager_mib = self._specification.master_memory_mib
+        checks_queue = configuration.get(options.YARN_QUEUE_CHECK)
+        driver = YarnDriver(
+            self._yarn,
+            {"FLOW_JOBMANAGER": rpc, JOB_MANAGER_IP_VARIABLE: own_ip},
+            memory_mib=self._specification.worker_memory_mib,
+            application_id=container.application_id,
+            resource_managers=yarn_rest.resource_managers(),
+            job_manager_mib=job_manager_mib if checks_queue else None,
+            directory=await self._files,
+        )
+        driver.adopt(survivors)
+        return driver
 
     def _listen(self, control: ControlServer) -> tuple[int, bool]:
         """Bind the RPC port. Return it and whether the previous JobManager used the same port."""

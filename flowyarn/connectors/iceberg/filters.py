@@ -7,15 +7,23 @@ With the predicate, pyiceberg skips whole manifests and applies partition transf
 from __future__ import annotations
 
 import datetime
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from flowyarn.connectors.lake.options import FILTER
 from flowyarn.records.data_types import RowField
-from flowyarn.table.plan.expressions import Apply, Constant, Expression, Reference, walk
+from flowyarn.table.plan.expressions import (
+    MIRRORED,
+    Apply,
+    Constant,
+    Expression,
+    Reference,
+    conjuncts,
+    disjuncts,
+    walk,
+)
 from flowyarn.table.table_descriptor import TableDescriptor
 
-_MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 _STRING_TYPES: Final = ("CHAR", "VARCHAR")
 #: The limits for the constants and nested parentheses of a predicate. The parser of pyiceberg is
@@ -50,21 +58,13 @@ def predicate(conditions: Iterable[Expression], fields: Sequence[RowField]) -> s
     return " AND ".join(parts)
 
 
-def _terms(condition: Expression, function: str) -> Iterator[Expression]:
-    """Yield the operands of nested calls of AND or OR."""
-    if isinstance(condition, Apply) and condition.function == function:
-        for argument in condition.arguments:
-            yield from _terms(argument, function)
-    else:
-        yield condition
-
-
 def _format_condition(condition: Expression, fields: Sequence[RowField], depth: int) -> str:
     if not isinstance(condition, Apply) or depth > _DEPTH_MAX:
         return ""
     function, arguments = condition.function, condition.arguments
     if function in ("AND", "OR"):
-        parts = [_format_condition(term, fields, depth + 1) for term in _terms(condition, function)]
+        terms = conjuncts(condition) if function == "AND" else disjuncts(condition)
+        parts = [_format_condition(term, fields, depth + 1) for term in terms]
         if function == "OR" and not all(parts):
             return ""
         inner = f" {function} ".join([operand for operand in parts if operand])
@@ -72,11 +72,11 @@ def _format_condition(condition: Expression, fields: Sequence[RowField], depth: 
     if function == "IN":
         parts = [_comparison("=", arguments[0], operand, fields) for operand in arguments[1:]]
         return f"({' OR '.join(parts)})" if all(parts) else ""
-    if function not in _MIRRORED:
+    if function not in MIRRORED:
         return ""
     left, right = arguments
     if isinstance(left, Constant):
-        left, right, function = right, left, _MIRRORED[function]
+        left, right, function = right, left, MIRRORED[function]
     return _comparison(function, left, right, fields)
 
 

@@ -21,6 +21,7 @@ from typing import Final
 from flowyarn.table.binder.null_safe_keys import with_null_safe_keys
 from flowyarn.table.functions.temporal import WATERMARK
 from flowyarn.table.plan.expressions import (
+    MIRRORED,
     Apply,
     Constant,
     Expression,
@@ -28,6 +29,7 @@ from flowyarn.table.plan.expressions import (
     UserCall,
     conjunction,
     conjuncts,
+    predicate,
     references,
     shifted,
     substitute,
@@ -50,7 +52,6 @@ from flowyarn.table.plan.windows import AssignWindows
 
 Columns = Sequence[tuple[str, Expression]]
 
-_MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _DEFAULTS: Final = Settings()
 _settings: Final = ContextVar("settings", default=_DEFAULTS)
 
@@ -80,13 +81,21 @@ def project(relation: Relation, columns: Columns) -> Relation:
     return _calc(relation, None, columns)
 
 
+def with_filter(relation: Relation, terms: Sequence[Expression]) -> Relation:
+    """Return the rows of a relation that satisfy all `terms`, without moving or merging them."""
+    if not terms:
+        return relation
+    return Calc(relation, conjunction(list(terms)), tuple(identity(relation)))
+
+
 def filtered(relation: Relation, condition: Expression | None) -> Relation:
     """Return a relation filtered by a condition, pushing the filter down where possible."""
     if condition is None:
         return relation
     if isinstance(relation, Join) and relation.kind == "INNER" and not relation.interval:
         parts = [*conjuncts(relation.condition), *conjuncts(condition)]
-        equal = [_equality(left, right, relation) for left, right in relation.keys]
+        width = len(relation.left.fields)
+        equal = [predicate("=", left, shifted(right, width)) for left, right in relation.keys]
         # In streaming mode, the keys partition the state, so each equality must remain a key.
         has_guard = bool(equal) and _settings.get().batch
         guarded = [part for part in parts if has_guard and not is_harmless(part)]
@@ -189,14 +198,6 @@ def _depends_on_position(condition: Expression) -> bool:
     )
 
 
-def _equality(left: Expression, right: Expression, relation: Join) -> Expression:
-    from flowyarn.records.data_types import DataTypes
-
-    nullable = left.data_type.nullable or right.data_type.nullable
-    right = shifted(right, len(relation.left.fields))
-    return Apply(DataTypes.BOOLEAN(nullable), "=", (left, right))
-
-
 def _calc(relation: Relation, condition: Expression | None, columns: Columns) -> Relation:
     """Apply a filter and a projection, merging them with a `Calc` input where possible."""
     if isinstance(relation, Calc) and _can_merge(relation, condition, columns):
@@ -284,12 +285,12 @@ def _bound(condition: Expression, column: int) -> tuple[str, int] | None:
     """Return the operator and the integer if a condition compares `column` with an integer
     constant.
     """
-    if not isinstance(condition, Apply) or condition.function not in _MIRRORED:
+    if not isinstance(condition, Apply) or condition.function not in MIRRORED:
         return None
     left, right = condition.arguments
     sign = condition.function
     if isinstance(left, Constant):
-        left, right, sign = right, left, _MIRRORED[sign]
+        left, right, sign = right, left, MIRRORED[sign]
     if not isinstance(left, Reference) or left.index != column:
         return None
     is_integer = isinstance(right, Constant) and type(right.value) is int
@@ -449,7 +450,7 @@ def _is_bound(condition: Expression, interval: Interval, width: int) -> bool:
 
 def _distance(condition: Expression, times: list[int], width: int) -> tuple[str, int] | None:
     """Normalize a condition to `right time - left time <sign> ms` and return the sign and `ms`."""
-    if not isinstance(condition, Apply) or condition.function not in _MIRRORED:
+    if not isinstance(condition, Apply) or condition.function not in MIRRORED:
         return None
     sign = condition.function
     sides = [_time_with_offset(argument, times) for argument in condition.arguments]
@@ -459,7 +460,7 @@ def _distance(condition: Expression, times: list[int], width: int) -> tuple[str,
     if (time_index < width) == (other_time_index < width):
         return None
     if time_index < width:  # the comparison has the form left + by <sign> right + other_by
-        return _MIRRORED[sign], by - other_by
+        return MIRRORED[sign], by - other_by
     return sign, other_by - by
 
 

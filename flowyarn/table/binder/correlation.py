@@ -9,15 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.binder.builder import unsorted
-from flowyarn.table.binder.null_safe_keys import NOT_DISTINCT
 from flowyarn.table.functions.registry import built_ins
 from flowyarn.table.functions.type_rules import with_nullability
-from flowyarn.table.plan.expressions import Apply, Expression, Reference, walk
+from flowyarn.table.plan.expressions import NEVER_NULL, Apply, Expression, Reference, walk
 from flowyarn.table.plan.filter_rules import is_volatile
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.sql.nodes import (
@@ -39,7 +38,6 @@ if TYPE_CHECKING:
 
 #: The syntax nodes that represent a subquery in an expression.
 QueryNode = ScalarQuery | Exists | InQuery | AllQuery
-_NEVER_NULL: Final = ("IS NULL", "IS TRUE", "IS FALSE", "IS DISTINCT FROM", NOT_DISTINCT)
 
 
 @dataclass(frozen=True)
@@ -243,7 +241,7 @@ def retyped(
         for new, old in zip(operands, expression.operands, strict=True)
     )
     result = expression.with_operands(operands)
-    if not gains_nulls or (isinstance(result, Apply) and result.function in _NEVER_NULL):
+    if not gains_nulls or (isinstance(result, Apply) and result.function in NEVER_NULL):
         return result
     return replace(result, data_type=with_nullability(result.data_type, True))
 

@@ -53,7 +53,6 @@ from flowyarn.table.binder.lifted import (
     join_lifted,
     key_of,
     name_columns,
-    predicate,
 )
 from flowyarn.table.functions.aggregates import kernel
 from flowyarn.table.functions.type_rules import same_kind, with_nullability
@@ -64,10 +63,11 @@ from flowyarn.table.plan.expressions import (
     Expression,
     conjunction,
     conjuncts,
+    predicate,
     references,
     shifted,
 )
-from flowyarn.table.plan.filter_rules import is_volatile
+from flowyarn.table.plan.filter_rules import COMPARISONS, is_volatile
 from flowyarn.table.plan.joins import Join, LookupJoin, TemporalJoin
 from flowyarn.table.plan.ordering import OverAggregate, Rank, Sort
 from flowyarn.table.plan.relations import (
@@ -81,7 +81,6 @@ from flowyarn.table.plan.relations import (
 )
 from flowyarn.table.plan.windows import AssignWindows
 
-_COMPARISONS: Final = ("=", "<>", "<", "<=", ">", ">=")
 _ONE_ROW: Final = Lifted(LogicalValues((), ((),)), (), ())
 
 
@@ -208,7 +207,7 @@ class Decorrelation:
             compared = [
                 operand
                 for condition in others
-                if isinstance(condition, Apply) and condition.function in _COMPARISONS
+                if isinstance(condition, Apply) and condition.function in COMPARISONS
                 for operand in condition.arguments
             ]
             keys = [Key(values[p], p, null_safe=p not in compared) for p in needed]

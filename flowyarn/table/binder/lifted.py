@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
 
-from flowyarn.records.data_types import DataTypes
 from flowyarn.table.binder.builder import filtered, identity, join, project
 from flowyarn.table.binder.correlation import Parameter, parameters, with_columns, with_values
 from flowyarn.table.binder.null_safe_keys import NOT_DISTINCT
@@ -20,16 +18,16 @@ from flowyarn.table.plan.expressions import (
     Reference,
     conjunction,
     conjuncts,
+    disjunction,
+    disjuncts,
+    predicate,
     references,
     shifted,
 )
 from flowyarn.table.plan.filter_rules import is_volatile
 from flowyarn.table.plan.relations import Relation
-from flowyarn.table.sql.balanced_trees import chained
 
 Values = Mapping[Parameter, Expression]
-
-_NEVER_NULL: Final = ("IS NULL", "IS TRUE", "IS FALSE", NOT_DISTINCT)
 
 
 @dataclass(frozen=True)
@@ -100,7 +98,7 @@ def add_conditions(rows: Lifted, conditions: Iterable[Expression], owner: object
 
 def _factor_out_common_terms(condition: Expression) -> list[Expression]:
     """Split off the terms that all branches of an OR share."""
-    branches = [conjuncts(branch) for branch in _disjuncts(condition)]
+    branches = [conjuncts(branch) for branch in disjuncts(condition)]
     if len(branches) == 1 or is_volatile(condition):
         return [condition]
     common = [
@@ -117,12 +115,6 @@ def _factor_out_common_terms(condition: Expression) -> list[Expression]:
 def _contains(terms: Sequence[Expression], term: Expression) -> bool:
     is_symmetric = isinstance(term, Apply) and term.function in ("=", NOT_DISTINCT)
     return term in terms or (is_symmetric and term.with_operands(term.operands[::-1]) in terms)
-
-
-def _disjuncts(condition: Expression) -> list[Expression]:
-    if isinstance(condition, Apply) and condition.function == "OR":
-        return [part for argument in condition.arguments for part in _disjuncts(argument)]
-    return [condition]
 
 
 def join_lifted(
@@ -171,17 +163,6 @@ def append_columns(relation: Relation, values: Sequence[Expression]) -> Relation
 def name_columns(values: Sequence[Expression], first: int = 0) -> list[tuple[str, Expression]]:
     """Return the values as columns with generated names."""
     return [(f"${number}", value) for number, value in enumerate(values, first)]
-
-
-def predicate(function: str, *operands: Expression) -> Expression:
-    """Return a call of a comparison or logical operator whose operands need no cast."""
-    nullable = function not in _NEVER_NULL and any(x.data_type.nullable for x in operands)
-    return Apply(DataTypes.BOOLEAN(nullable), function, operands)
-
-
-def disjunction(conditions: Sequence[Expression]) -> Expression:
-    """Combine at least one condition with OR."""
-    return chained(conditions, lambda left, right: predicate("OR", left, right))
 
 
 def only_if(condition: Expression | None, value: Expression) -> Expression:

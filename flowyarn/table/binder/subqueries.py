@@ -11,7 +11,14 @@ from dataclasses import replace
 from typing import Final
 
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.binder.builder import Columns, filtered, identity, moves_filters, project
+from flowyarn.table.binder.builder import (
+    Columns,
+    filtered,
+    identity,
+    moves_filters,
+    project,
+    with_filter,
+)
 from flowyarn.table.binder.correlation import (
     BoundSubquery,
     has_parameter,
@@ -24,13 +31,11 @@ from flowyarn.table.binder.decorrelation import Decorrelation, fill_empty_groups
 from flowyarn.table.binder.lifted import (
     Lifted,
     append_columns,
-    disjunction,
     ensure_column,
     join_lifted,
     key_of,
     name_columns,
     only_if,
-    predicate,
 )
 from flowyarn.table.functions.canonical_values import is_nested
 from flowyarn.table.functions.type_rules import with_nullability
@@ -43,7 +48,9 @@ from flowyarn.table.plan.expressions import (
     Expression,
     conjunction,
     conjuncts,
+    disjunction,
     origin,
+    predicate,
     references,
 )
 from flowyarn.table.plan.filter_rules import is_volatile
@@ -81,7 +88,7 @@ def where(relation: Relation, conditions: Sequence[Expression]) -> Relation:
     for condition in plain if len(plain) <= CHAIN_MAX else [conjunction(plain)]:
         relation = filtered(relation, condition)
     if correlated:  # not pushed down, because decorrelation would have to lift them again
-        relation = Calc(relation, conjunction(correlated), tuple(identity(relation)))
+        relation = with_filter(relation, correlated)
     if not nested:
         return relation
     joins = SubqueryJoins(relation)
@@ -138,7 +145,7 @@ class SubqueryJoins:
         elif kind == "ANTI" and subquery.data_type.nullable:
             self._not_in(subquery, plan)
         else:
-            self._semi_join(kind, plan, _filter_matches(rows, subquery.tests))
+            self._semi_join(kind, plan, with_filter(rows, subquery.tests))
 
     def replace_subqueries(self, expression: Expression, is_filter: bool = False) -> Expression:
         """Return an expression over `relation` that has no subqueries.
@@ -216,11 +223,11 @@ class SubqueryJoins:
         before, rows, tests = self.relation, subquery.relation, subquery.tests
         if before.window is not None:
             # Only a single window join keeps the result insert-only.
-            self._semi_join("ANTI", plan, _filter_matches(rows, list(map(_not_false, tests))))
+            self._semi_join("ANTI", plan, with_filter(rows, list(map(_not_false, tests))))
             if isinstance(self.relation, Join) and self.relation.windowed:
                 return
             self.relation = before
-        self._semi_join("ANTI", plan, _filter_matches(rows, tests))
+        self._semi_join("ANTI", plan, with_filter(rows, tests))
         if len(tests) > 1:
             is_unknown = self._has_unknown(subquery, plan)
             self.relation = filtered(self.relation, predicate("NOT", is_unknown))
@@ -276,7 +283,7 @@ class SubqueryJoins:
         self, plan: Decorrelation, relation: Relation, conditions: Sequence[Expression]
     ) -> Expression:
         """Return whether a row of `relation` satisfies all conditions. The result is not NULL."""
-        rows = _filter_matches(relation, conditions)
+        rows = with_filter(relation, conditions)
         if has_single_row(rows):
             return predicate("IS TRUE", self.single_row(plan, rows)[1] or TRUE)
         # Unlike a count, the maximum of a constant is not updated by each row of a stream.
@@ -354,12 +361,6 @@ def _over_outer(
 ) -> Expression:
     """Convert an expression over a row of a subquery to one over the joined outer row."""
     return with_values(with_columns(expression, columns), plan.outer_values([expression]))
-
-
-def _filter_matches(relation: Relation, conditions: Sequence[Expression]) -> Relation:
-    if not conditions:
-        return relation
-    return Calc(relation, conjunction(list(conditions)), tuple(identity(relation)))
 
 
 def _aggregate(relation: Relation, calls: Sequence[tuple[str, Expression]]) -> Relation:

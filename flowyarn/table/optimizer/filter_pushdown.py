@@ -10,24 +10,21 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from flowyarn.table.binder.builder import limited, split_keys
+from flowyarn.table.binder.builder import limited, split_keys, with_filter
 from flowyarn.table.binder.null_safe_keys import with_null_safe_keys
 from flowyarn.table.optimizer.rewriting import (
     Variants,
     is_volatile_relation,
     shared_relations,
-    with_filter,
     with_inputs,
 )
 from flowyarn.table.optimizer.simplification import Simplifier
 from flowyarn.table.optimizer.terms import (
     calls_user_code,
-    disjunction,
     distinct_terms,
     implied,
     inlined,
     is_call,
-    predicate,
     rejects_nulls,
     renumbered,
 )
@@ -39,6 +36,8 @@ from flowyarn.table.plan.expressions import (
     Reference,
     conjunction,
     conjuncts,
+    disjunction,
+    predicate,
     references,
     rewrite,
     shifted,

@@ -10,8 +10,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from flowyarn.table.optimizer.rewriting import is_volatile_relation
-from flowyarn.table.optimizer.terms import inlined, is_call, predicate
-from flowyarn.table.plan.expressions import Expression, Reference, conjuncts, references, shifted
+from flowyarn.table.optimizer.terms import inlined, is_call
+from flowyarn.table.plan.expressions import (
+    Expression,
+    Reference,
+    conjuncts,
+    predicate,
+    references,
+    shifted,
+)
 from flowyarn.table.plan.filter_rules import is_harmless, is_volatile
 from flowyarn.table.plan.joins import Join
 from flowyarn.table.plan.relations import Calc, Relation

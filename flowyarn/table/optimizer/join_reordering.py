@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from flowyarn.table.binder.builder import with_filter
 from flowyarn.table.optimizer.join_graph import JoinGraph, Key, Term, is_graph_root
 from flowyarn.table.optimizer.join_order import JoinOrder, JoinTree, has_one_row
 from flowyarn.table.optimizer.rewriting import (
@@ -11,7 +12,6 @@ from flowyarn.table.optimizer.rewriting import (
     inputs_first,
     is_volatile_relation,
     shared_relations,
-    with_filter,
     with_inputs,
 )
 from flowyarn.table.optimizer.statistics import RowEstimator

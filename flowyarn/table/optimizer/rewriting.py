@@ -7,8 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
 from typing import Any, TypeVar, cast
 
-from flowyarn.table.binder.builder import identity
-from flowyarn.table.plan.expressions import Expression, conjunction, conjuncts
+from flowyarn.table.plan.expressions import conjuncts
 from flowyarn.table.plan.filter_rules import is_volatile
 from flowyarn.table.plan.joins import Join, TemporalJoin
 from flowyarn.table.plan.relations import Calc, Correlate, Relation, Union
@@ -46,13 +45,6 @@ def with_inputs(relation: Relation, inputs: Sequence[Relation]) -> Relation:
     names = ("left", "right") if isinstance(relation, Join | TemporalJoin) else ("input",)
     changes: dict[str, Any] = dict(zip(names, inputs, strict=True))
     return replace(relation, **changes)
-
-
-def with_filter(relation: Relation, terms: Sequence[Expression]) -> Relation:
-    """Return the rows of a relation that satisfy all `terms`."""
-    if not terms:
-        return relation
-    return Calc(relation, conjunction(list(terms)), tuple(identity(relation)))
 
 
 def is_volatile_relation(relation: Relation) -> bool:

@@ -6,14 +6,18 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from flowyarn.records.data_types import DataTypes
 from flowyarn.table import connectors
 from flowyarn.table.optimizer.rewriting import BottomUp
 from flowyarn.table.optimizer.terms import renumbered
-from flowyarn.table.plan.expressions import Apply, Expression, conjunction, conjuncts, references
+from flowyarn.table.plan.expressions import (
+    Expression,
+    conjunction,
+    conjuncts,
+    disjunction,
+    references,
+)
 from flowyarn.table.plan.relations import Calc, Relation, TableScan, distinct_relations
 from flowyarn.table.plan.settings import Settings
-from flowyarn.table.sql.balanced_trees import chained
 
 
 class ScanFilters:
@@ -64,7 +68,7 @@ def with_pruned_sources(queries: Sequence[Relation], settings: Settings) -> list
         if not isinstance(scan, TableScan) or None in consumers[scan]:
             return scan
         conditions = [condition for condition in consumers[scan] if condition is not None]
-        terms = conjuncts(chained(conditions, _either))
+        terms = conjuncts(disjunction(conditions))
         table = connectors.pruned(scan.table, terms, settings)
         if table == scan.table:
             return scan
@@ -73,10 +77,6 @@ def with_pruned_sources(queries: Sequence[Relation], settings: Settings) -> list
         return replace(scan, table=table, pushed_filters=pushed)
 
     return list(map(BottomUp(pruned).rewritten, queries))
-
-
-def _either(left: Expression, right: Expression) -> Expression:
-    return Apply(DataTypes.BOOLEAN(), "OR", (left, right))
 
 
 def projected_scan(scan: TableScan, columns: Collection[int]) -> TableScan:

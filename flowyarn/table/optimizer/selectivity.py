@@ -12,21 +12,21 @@ from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Any, Final
 
-from flowyarn.table.optimizer.terms import disjuncts
 from flowyarn.table.plan.expressions import (
+    MIRRORED,
     Apply,
     CastTo,
     Constant,
     Expression,
     Reference,
     conjuncts,
+    disjuncts,
     references,
 )
 
 #: The selectivities of an equality and of any other term, if the statistics provide none.
 _EQUALITY: Final = 0.1
 _OTHER: Final = 0.3
-_MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _EPOCH: Final = datetime.datetime(1970, 1, 1)
 
 
@@ -145,7 +145,7 @@ def _bounds(term: Expression, columns: Sequence[ColumnEstimate]) -> tuple[int, f
         return None
     sign, (column, bound) = term.function, term.arguments
     if isinstance(column, Constant):
-        sign, column, bound = _MIRRORED[sign], bound, column
+        sign, column, bound = MIRRORED[sign], bound, column
     if isinstance(column, CastTo):
         column = column.value
     if not isinstance(column, Reference) or not isinstance(bound, Constant):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import replace
 
-from flowyarn.records.data_types import DataTypes
 from flowyarn.table.functions.registry import built_ins
 from flowyarn.table.plan.expressions import (
     Apply,
@@ -16,12 +15,13 @@ from flowyarn.table.plan.expressions import (
     UserCall,
     conjunction,
     conjuncts,
+    disjunction,
+    disjuncts,
     references,
     rewrite,
     walk,
 )
 from flowyarn.table.plan.filter_rules import can_raise, is_harmless, is_volatile
-from flowyarn.table.sql.balanced_trees import chained
 
 
 def calls_user_code(expression: Expression) -> bool:
@@ -66,24 +66,6 @@ def distinct_terms(terms: Iterable[Expression]) -> list[Expression]:
     for position, term in enumerate(terms):
         unique.setdefault((position,) if is_volatile(term) else signature(term), term)
     return list(unique.values())
-
-
-def disjuncts(condition: Expression) -> list[Expression]:
-    """Split a condition into its OR-connected parts."""
-    if is_call(condition, "OR"):
-        return [part for argument in condition.operands for part in disjuncts(argument)]
-    return [condition]
-
-
-def disjunction(conditions: Sequence[Expression]) -> Expression:
-    """Combine at least one condition with OR."""
-    return chained(conditions, lambda left, right: predicate("OR", left, right))
-
-
-def predicate(function: str, *arguments: Expression) -> Expression:
-    """Return a call of a comparison, a logical operator or IS NULL."""
-    nullable = any(argument.data_type.nullable for argument in arguments)
-    return Apply(DataTypes.BOOLEAN(nullable and function != "IS NULL"), function, arguments)
 
 
 def inlined(expression: Expression, columns: Sequence[Expression]) -> Expression:

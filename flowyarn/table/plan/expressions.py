@@ -6,8 +6,9 @@ where `flowyarn.table.runtime.evaluation` compiles them into Python functions an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from flowyarn.records.data_types import DataType, DataTypes
@@ -17,6 +18,10 @@ from flowyarn.table.sql.balanced_trees import chained
 
 #: The operators that are named by words and displayed between their two arguments.
 _INFIX: Final = ("LIKE", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")
+#: The predicates whose result is not NULL even for NULL operands.
+NEVER_NULL: Final = ("IS NULL", "IS TRUE", "IS FALSE", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")
+#: A comparison that bounds a value -> the equivalent comparison with swapped operands.
+MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 
 
 @dataclass(frozen=True)
@@ -245,13 +250,25 @@ def conjuncts(condition: Expression | None) -> list[Expression]:
 
 def conjunction(conditions: list[Expression]) -> Expression | None:
     """Combine conditions with AND, or return None if the list is empty."""
-    return chained(conditions, _both) if conditions else None
+    return chained(conditions, partial(predicate, "AND")) if conditions else None
 
 
-def _both(left: Expression, right: Expression) -> Expression:
-    """Combine two conditions with AND."""
-    nullable = left.data_type.nullable or right.data_type.nullable
-    return Apply(DataTypes.BOOLEAN(nullable), "AND", (left, right))
+def disjuncts(condition: Expression) -> list[Expression]:
+    """Split a condition into its OR-connected parts."""
+    if isinstance(condition, Apply) and condition.function == "OR":
+        return [part for argument in condition.arguments for part in disjuncts(argument)]
+    return [condition]
+
+
+def disjunction(conditions: Sequence[Expression]) -> Expression:
+    """Combine at least one condition with OR."""
+    return chained(conditions, partial(predicate, "OR"))
+
+
+def predicate(function: str, *operands: Expression) -> Expression:
+    """Return a call of a comparison or logical operator whose operands need no cast."""
+    nullable = function not in NEVER_NULL and any(x.data_type.nullable for x in operands)
+    return Apply(DataTypes.BOOLEAN(nullable), function, operands)
 
 
 def without_widening(expression: Expression) -> Expression:

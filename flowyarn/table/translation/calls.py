@@ -25,7 +25,7 @@ from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.output_types import OutputType
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.functions.type_rules import with_nullability
-from flowyarn.table.optimizer.terms import has_effects, predicate, renumbered
+from flowyarn.table.optimizer.terms import has_effects, renumbered
 from flowyarn.table.plan.display import hidden_constants
 from flowyarn.table.plan.expressions import (
     TRUE,
@@ -37,6 +37,7 @@ from flowyarn.table.plan.expressions import (
     UserCall,
     conjunction,
     conjuncts,
+    predicate,
     references,
     walk,
 )

@@ -19,7 +19,7 @@ from typing import Final
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.binder.builder import identity
 from flowyarn.table.optimizer.rewriting import inputs_first, is_volatile_relation, with_inputs
-from flowyarn.table.optimizer.terms import disjunction, predicate, renumbered
+from flowyarn.table.optimizer.terms import renumbered
 from flowyarn.table.plan.aggregates import GroupAggregate
 from flowyarn.table.plan.expressions import (
     Apply,
@@ -30,6 +30,8 @@ from flowyarn.table.plan.expressions import (
     UserCall,
     conjunction,
     conjuncts,
+    disjunction,
+    predicate,
     references,
     rewrite,
 )

@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from flowyarn.datastream import DataStream, KeyedStream
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.table.binder.builder import identity
-from flowyarn.table.optimizer.terms import predicate
-from flowyarn.table.plan.expressions import Expression, conjunction
+from flowyarn.table.plan.expressions import Expression, conjunction, predicate
 from flowyarn.table.plan.joins import Join, TemporalJoin
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.plan.traits import RequiredTraits

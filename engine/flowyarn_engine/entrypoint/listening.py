@@ -13,6 +13,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.common.units import parse_ports
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ConfigurationError
+from flowyarn.system.addresses import family_of
 from flowyarn_engine.rest.listener import BACKLOG
 from flowyarn_engine.rpc.grpc_link import port_in_use
 
@@ -64,7 +65,7 @@ def reserve_port(host: str, port: int) -> socket.socket:
     Raises:
         ClusterError: If the port is in use.
     """
-    reservation = socket.socket(_family(host))
+    reservation = socket.socket(family_of(host))
     try:
         # SO_REUSEADDR is deliberately not set, because it would let other processes bind the
         # reserved port as well.
@@ -101,15 +102,11 @@ class _NoSuchAddress(OSError):
 
 def _listening(host: str, port: int) -> socket.socket:
     try:
-        return socket.create_server((host, port), family=_family(host), backlog=BACKLOG)
+        return socket.create_server((host, port), family=family_of(host), backlog=BACKLOG)
     except OSError as error:
         if error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
             raise _NoSuchAddress(error.errno, error.strerror) from error
         raise
-
-
-def _family(host: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in host else socket.AF_INET
 
 
 def rest_ports(configuration: Configuration) -> list[int]:

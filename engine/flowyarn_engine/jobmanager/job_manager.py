@@ -12,7 +12,6 @@ coordinators run in separate hosts.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -63,8 +62,6 @@ from flowyarn_engine.jobmanager.task_manager_connections import TaskManagerConne
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
 from flowyarn_engine.rpc.timers import Timers
-
-logger = logging.getLogger(__name__)
 
 
 class JobManager:

@@ -16,6 +16,7 @@ from typing import Final
 
 from flowyarn.errors import FlowyarnError
 from flowyarn.system import tcp
+from flowyarn.system.addresses import family_of
 from flowyarn_engine.network.endpoints import address_text
 from flowyarn_engine.network.handshake import Handshake, HandshakeRejected, Identity
 from flowyarn_engine.network.io_loop import IoLoop
@@ -271,11 +272,6 @@ class Opening:
         self._io.remove_reader(self._fd)
         self._io.remove_writer(self._fd)
         self._on_done(self)
-
-
-def family_of(host: str) -> socket.AddressFamily:
-    """Return the address family of a host name or address."""
-    return socket.AF_INET6 if ":" in host else socket.AF_INET
 
 
 @contextlib.contextmanager

@@ -32,12 +32,12 @@ from typing import Final
 
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.system import tcp
-from flowyarn.system.addresses import is_loopback
+from flowyarn.system.addresses import family_of, is_loopback
 from flowyarn_engine.network.connection import STAGING_BYTES, Connection, RemoteChannel, RemoteSink
 from flowyarn_engine.network.endpoints import Endpoints, address_text, silence
 from flowyarn_engine.network.handshake import Handshake, Identity
 from flowyarn_engine.network.io_loop import IoLoop
-from flowyarn_engine.network.opening import AnySocket, Dial, Opening, family_of, short_path
+from flowyarn_engine.network.opening import AnySocket, Dial, Opening, short_path
 from flowyarn_engine.network.producers import ChannelKey, InputChannel
 from flowyarn_engine.network.shared_memory import LentBlocks
 from flowyarn_engine.network.tls_socket import TlsSocket

@@ -16,7 +16,7 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, compress, repeat
-from operator import itemgetter, ne
+from operator import ne
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.configuration import Configuration
@@ -62,7 +62,6 @@ _NUMPY_ROWS_MIN: Final = 16_384
 _GROWTH: Final = 8
 
 _NO_TIME: Final = array("q", [NO_TIMESTAMP])
-_SIDE: Final = itemgetter(0)
 
 #: Records for an operator, and the index of the input that they belong to.
 Piece = tuple[RecordBatch, int]

@@ -125,7 +125,6 @@ class CsvSchemaBuilder:
     def __init__(self) -> None:
         self._columns: list[CsvColumn] = []
         self._settings: dict[str, Any] = {}
-        self._array_separator = ";"
 
     def build(self) -> CsvSchema:
         """Return the configured schema.

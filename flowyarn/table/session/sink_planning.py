@@ -39,7 +39,6 @@ from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation import Translation
 from flowyarn.table.translation.meanings import digest
 
-_TEXT: Final = DataTypes.STRING(False)
 _BOOLEAN: Final = DataTypes.BOOLEAN(False)
 
 

@@ -112,7 +112,12 @@ def filtered(relation: Relation, condition: Expression | None) -> Relation:
 
 
 def _filtered_windows(relation: AssignWindows, terms: Sequence[Expression]) -> Relation:
-    """Filter the result of a window function, moving terms below it if the result is the same."""
+    """Filter the result of a window function, moving terms below it if the result is the same.
+
+    A TUMBLE, HOP or CUMULATE window depends only on the row's own time. HOP and CUMULATE copy the
+    row, and a random term must decide for each copy. Removing a row can split a session, so only
+    terms that remove whole partitions pass SESSION.
+    """
     columns, width = filterable_columns(relation), len(relation.input.fields)
     has_sessions = relation.windows.kind == "SESSION"
     # The results of a random term for updating rows are state, whose identity includes its place.
@@ -263,8 +268,10 @@ def unsorted(relation: Relation) -> Relation:
 
 
 def limited(relation: Rank, condition: Expression) -> tuple[Rank, Expression | None]:
-    """Turn row number predicates into the range of a `Rank`, and return it with the remaining
-    filter.
+    """Turn row number predicates into the range of a `Rank`, and also return the other terms.
+
+    In `WHERE rownum <= 3 AND x > 0`, the first term defines a Top-3. The second must follow the
+    `Rank`, because removing a row earlier would renumber the others.
     """
     number, rest = len(relation.fields) - 1, []
     first, last = relation.first, relation.last

@@ -31,6 +31,16 @@ of `payments` alone is enough. The domain provides one group for each value of `
     WHERE o.amount > p.mean
 
 The last comparison of `due` need not be null-safe here, because `<` has already rejected NULL.
+
+Each step preserves one invariant. For the parameter values of any outer row, the `Lifted` form has
+the same rows as the original relation, with the same duplicates. The domain has no duplicates, so a
+join with the domain repeats no row for an outer row. Additional values in the domain match no outer
+row. The result consists of ordinary relations, so changelogs need no special handling.
+
+The invariant has two limits. Values that are equal as keys, such as 0.0 and -0.0, can replace each
+other. An expression below an aggregation can also fail for a group that no outer row reads.
+
+In the examples below, `a` is the table of the outer query.
 """
 
 from __future__ import annotations
@@ -132,7 +142,7 @@ class Decorrelation:
         match relation:
             case Calc():
                 return self._lift_calc(relation)
-            case Sort():
+            case Sort():  # only a LIMIT makes the order matter, and a LIMIT is a `Rank`
                 return self.lift(relation.input)
             case StateTtl():
                 rows = self.lift(relation.input)
@@ -140,6 +150,7 @@ class Decorrelation:
             case Join():
                 return self._lift_join(relation)
             case Union():
+                # The parts have different conditions, so each part applies its own.
                 needed = self._parameters_below(relation)
                 parts = tuple([self._expand_over_domain(part, needed) for part in relation.parts])
                 return _correlate_by_leading_columns(Union(parts), needed)
@@ -187,6 +198,10 @@ class Decorrelation:
 
     def _bind_parameters(self, rows: Lifted, needed: Sequence[Parameter]) -> tuple[Lifted, Values]:
         """Make the `needed` parameters available as expressions over the relation.
+
+        In `WHERE b.k = a.k AND b.x > a.k`, `b.k` can replace `a.k`, because both are equal in each
+        row that passes. Without such a key, the rows are joined with the domain. The new key is
+        null-safe, because `WHERE b.x > a.x OR a.x IS NULL` has rows for a NULL parameter.
 
         Returns:
             The same rows, in which these parameters occur only as the outer side of keys, and the
@@ -241,7 +256,11 @@ class Decorrelation:
         return parameters([*expressions, *_expressions(relation)], self.owner)
 
     def _expand_over_domain(self, relation: Relation, needed: Sequence[Parameter]) -> Relation:
-        """Return the rows of a relation for all values of its parameters, which come first."""
+        """Return the rows of a relation for all values of its parameters, which come first.
+
+        Callers compare these columns null-safely. If `b.k` replaces the parameter of `b.k = a.k`,
+        the rows in which `b.k` is NULL must therefore be removed here.
+        """
         rows, values = self._bind_parameters(self.lift(relation), needed)
         not_null = [
             predicate("NOT", predicate("IS NULL", key.inner))
@@ -257,6 +276,12 @@ class Decorrelation:
         """Lift the conditions of an operator's input by adding their inner sides to its keys.
 
         An aggregation without keys loses the row that it has for an empty input.
+
+            SELECT (SELECT b.x FROM b WHERE b.k = a.k ORDER BY b.x LIMIT 1) FROM a
+
+        This LIMIT becomes a Top-N for each `b.k`. The operator processes each key independently,
+        and the equality selects all rows of one key, so the equality can follow the operator. So
+        can a condition on parameters alone, which selects all rows or none.
         """
         rows = self.lift(relation.inputs[0])
         while True:
@@ -331,6 +356,7 @@ class Decorrelation:
         return self._lift_dependent_join(node.kind, left, right, on)
 
     def _lift_inner_join(self, left: Lifted, right: Lifted, on: Sequence[Expression]) -> Lifted:
+        """Lift the conditions of both inputs, because filters commute with an inner join."""
         rows = ensure_column(left.relation)
         width = len(rows.fields)
         columns = (*left.columns, *[shifted(column, width) for column in right.columns])
@@ -345,7 +371,15 @@ class Decorrelation:
     def _lift_dependent_join(
         self, kind: str, left: Lifted, right: Lifted, on: Sequence[Expression]
     ) -> Lifted:
-        """Lift a LEFT, SEMI or ANTI join, whose left input must provide the parameters."""
+        """Lift a LEFT, SEMI or ANTI join, whose left input must provide the parameters.
+
+            SELECT (SELECT COUNT(c.x) FROM b LEFT JOIN c ON c.k = b.k AND c.x > a.x) FROM a
+
+        `c.x > a.x` decides whether a row of `b` has a match. Above the join, the condition would
+        remove that row instead of padding it. The condition therefore stays in the join, and each
+        left row is repeated for each value of `a.x`. Only the conditions of the left input are
+        lifted, because they remove a left row together with all its results.
+        """
         columns = (*left.columns, *right.columns)
         conditions = [*right.conditions, *[with_columns(part, columns) for part in on]]
         left, values = self._bind_parameters(left, parameters(conditions, self.owner))
@@ -357,6 +391,13 @@ class Decorrelation:
         return Lifted(result, left.conditions, (*left.columns, *added))
 
     def _lift_full_join(self, node: Join, on: Sequence[Expression]) -> Lifted:
+        """Compute a full outer join separately for each value of the domain.
+
+            SELECT (SELECT COUNT(*) FROM b FULL JOIN c ON c.k = b.k + a.k) FROM a
+
+        Both inputs keep their unmatched rows, so both need `a.k` as a column. Rows match only if
+        these columns are equal or both NULL. COALESCE takes the value of the unpadded side.
+        """
         needed = self._parameters_below(node)
         left, right = [self._expand_over_domain(side, needed) for side in node.inputs]
         count, width = len(needed), len(left.fields)
@@ -380,7 +421,14 @@ class Decorrelation:
 
 
 def fill_empty_groups(relation: GroupAggregate, columns: Sequence[Expression]) -> list[Expression]:
-    """Replace the NULLs that an outer join yields for an empty group, such as a COUNT with 0."""
+    """Replace the NULLs that an outer join yields for an empty group, such as a COUNT with 0.
+
+        SELECT (SELECT COUNT(*) FROM b WHERE b.k = a.k) FROM a
+
+    After grouping by `b.k`, an `a.k` without a match has no group. COUNT is never NULL for an
+    existing group, so COALESCE changes only the padded rows. SUM and MAX of no rows are NULL
+    anyway.
+    """
     results = []
     for call, column in zip(relation.aggregates, columns, strict=True):
         data_type, value = with_nullability(call.data_type, False), None

@@ -31,6 +31,10 @@ def split_at_windows(
 ) -> tuple[list[SelectItem], Select]:
     """Split a select list with OVER calls, whose windows span the groups of all grouping sets.
 
+        SELECT k, RANK() OVER (ORDER BY SUM(x)) FROM a GROUP BY ROLLUP (k)
+
+    Each grouping set computes `k` and `SUM(x)`, and RANK follows the union of the sets.
+
     Returns:
         The values to compute for each group, and a SELECT over these values.
     """

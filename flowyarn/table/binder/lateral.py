@@ -106,7 +106,13 @@ def _join_on_added_columns(
     condition: Expression,
     subqueries: Sequence[BoundSubquery],
 ) -> Relation:
-    """Compute each subquery as a column of the only input that it reads, and then join."""
+    """Compute each subquery as a column of the only input that it reads, and then join.
+
+        SELECT * FROM a LEFT JOIN b ON b.x = (SELECT MAX(c.x) FROM c WHERE c.k = a.k)
+
+    The value is the same for all pairs with one row of `a`. The condition cannot follow the join as
+    it does for an inner join, because it decides which rows are padded.
+    """
     width, names = len(left.fields), Join(kind, left, right, ()).names
     of_left = [part for part in subqueries if min(references(part), default=width) < width]
     of_right = [part for part in subqueries if part not in of_left]
@@ -130,7 +136,13 @@ def _join_on_added_columns(
 def _join_on_both_inputs(
     kind: str, left: Relation, right: Relation, condition: Expression, subquery: BoundSubquery
 ) -> Relation:
-    """Treat the rows that match a row of the preserved input as a LATERAL subquery."""
+    """Treat the rows that match a row of the preserved input as a LATERAL subquery.
+
+        SELECT * FROM a LEFT JOIN b ON EXISTS (SELECT * FROM c WHERE c.k = a.k AND c.x = b.x)
+
+    ON becomes the WHERE clause of a subquery over `b`, which is empty exactly if the row of `a` has
+    no match. A FULL join is this LEFT join plus the padded rows of `b` that have no match.
+    """
     result = Join(kind, left, right, ())
 
     def matches(kind: str, outer: Relation, inner: Relation, on: Expression) -> Relation:

@@ -97,7 +97,11 @@ def add_conditions(rows: Lifted, conditions: Iterable[Expression], owner: object
 
 
 def _factor_out_common_terms(condition: Expression) -> list[Expression]:
-    """Split off the terms that all branches of an OR share."""
+    """Split off the terms that all branches of an OR share.
+
+    `(b.k = a.k AND b.x > 5) OR (b.k = a.k AND a.x > 5)` then has the key `b.k = a.k`. AND
+    distributes over OR in three-valued logic too.
+    """
     branches = [conjuncts(branch) for branch in disjuncts(condition)]
     if len(branches) == 1 or is_volatile(condition):
         return [condition]
@@ -121,6 +125,10 @@ def join_lifted(
     kind: str, left: Relation, right: Lifted, values: Values, on: Sequence[Expression] = ()
 ) -> tuple[Relation, list[Expression]]:
     """Join each left row with the rows that `right` has for the row's parameter values.
+
+    The projection follows the join, so a column such as `COALESCE(b.x, 0)` would have a value in
+    the padded rows of a LEFT join. A marker column restricts computed columns to the rows with a
+    match.
 
     Args:
         kind: "INNER", "LEFT", "SEMI" or "ANTI".

@@ -1,4 +1,10 @@
-"""Conversion of `IS NOT DISTINCT FROM` to equalities that a hash join can use as keys."""
+"""Conversion of `IS NOT DISTINCT FROM` to equalities that a hash join can use as keys.
+
+    SELECT * FROM a JOIN b ON a.k IS NOT DISTINCT FROM b.k
+
+The keys of each input are `COALESCE(k, 0)` and `k IS NULL`. The first makes two NULLs equal, and
+the second distinguishes NULL from 0. If one side cannot be NULL, `=` selects the same pairs.
+"""
 
 from __future__ import annotations
 

@@ -188,6 +188,10 @@ class QueryBinder(SourceBinder):
         With ALL, a row is repeated by the minimum (INTERSECT) or the difference (EXCEPT) of its
         counts in the two inputs. Batch mode instead numbers the duplicates in each input, which
         makes them distinct, so that no table function has to repeat them.
+
+        Without ALL, the inputs are tagged with 0 and 1. INTERSECT keeps the groups with both tags,
+        and EXCEPT keeps the groups whose maximum is 0. Unlike a join, grouping treats NULLs as
+        equal, as set operations require.
         """
         columns = [f"${n}" for n in range(len(parts[0].fields))]
         if not node.all_rows:

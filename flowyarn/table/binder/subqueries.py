@@ -2,6 +2,8 @@
 
 IN and EXISTS become semi or anti joins if they are conjuncts of a filter. Every other subquery is
 reduced to at most one row per outer row, usually by an aggregation, and is left-joined.
+
+Neither kind of join repeats an outer row, so the duplicates of the outer query are preserved.
 """
 
 from __future__ import annotations
@@ -128,7 +130,13 @@ class SubqueryJoins:
         self._values: list[tuple[BoundSubquery, bool, Expression]] = []
 
     def filter(self, condition: Expression) -> None:
-        """Remove the rows for which a condition is not true."""
+        """Remove the rows for which a condition is not true.
+
+            SELECT * FROM a WHERE a.k IN (SELECT b.k FROM b)
+
+        A filter treats NULL like FALSE, so only the existence of a match matters, which a semi join
+        tests. NOT distinguishes NULL from FALSE, so a nullable NOT IN needs more than an anti join.
+        """
         semi_join = _as_semi_join(condition)
         if semi_join is None:
             remaining = self.replace_subqueries(condition, is_filter=True)
@@ -193,6 +201,11 @@ class SubqueryJoins:
     ) -> tuple[list[Expression], Expression | None]:
         """Join a relation for which `has_single_row` is true.
 
+            SELECT (SELECT COUNT(*) + 1 FROM b WHERE b.k = a.k HAVING COUNT(*) < 2) FROM a
+
+        Only the aggregation is joined. HAVING and the projection follow the join, so that they also
+        apply to an empty group. Below the join, a group that HAVING rejects would look empty.
+
         Returns:
             The columns of the row, and the condition under which the row exists, if there is one.
         """
@@ -219,7 +232,14 @@ class SubqueryJoins:
         self.join(kind, plan, rows)
 
     def _not_in(self, subquery: BoundSubquery, plan: Decorrelation) -> None:
-        """Apply a NOT IN whose comparison can be NULL, which also removes the outer row."""
+        """Apply a NOT IN whose comparison can be NULL, which also removes the outer row.
+
+            SELECT * FROM a WHERE a.k NOT IN (SELECT b.k FROM b)
+
+        An anti join on `a.k = b.k` removes the rows with a match. A second anti join removes all
+        rows if a `b.k` is NULL, and the rows with a NULL `a.k` unless `b` is empty. A single anti
+        join on all three cases would have no join key.
+        """
         before, rows, tests = self.relation, subquery.relation, subquery.tests
         if before.window is not None:
             # Only a single window join keeps the result insert-only.
@@ -240,6 +260,10 @@ class SubqueryJoins:
     # -------------------------------------------------------------------------------- values
 
     def _value(self, subquery: BoundSubquery, plan: Decorrelation, is_filter: bool) -> Expression:
+        """Return the value of a subquery for each outer row.
+
+        IN is TRUE if a row matches, otherwise NULL if a comparison is NULL, and otherwise FALSE.
+        """
         rows, tests = subquery.relation, subquery.tests
         if subquery.kind == "SCALAR":
             return self._scalar(subquery, plan)
@@ -258,6 +282,13 @@ class SubqueryJoins:
         return _case(has_match, TRUE, self._has_unknown(subquery, plan), _UNKNOWN, _FALSE)
 
     def _scalar(self, subquery: BoundSubquery, plan: Decorrelation) -> Expression:
+        """Return the value of a subquery's only row, or NULL if the subquery is empty.
+
+            SELECT (SELECT b.x FROM b WHERE b.k = a.k) FROM a
+
+        A left join suffices if `b.k` is unique. Otherwise, the rows of each key are reduced to
+        their count and any one value, and `$SINGLE_ROW` raises if the count exceeds 1.
+        """
         relation = subquery.relation
         is_correlated = plan.is_correlated(relation)
         # In batch mode, an aggregation of no rows has a result, which needs no replacement.
@@ -275,9 +306,8 @@ class SubqueryJoins:
         if is_correlated:  # a group that no outer row reads may have several rows
             return Apply(subquery.data_type, "$SINGLE_ROW", tuple(self.join("LEFT", plan, rows)))
         checked = Apply(subquery.data_type, "$SINGLE_ROW", rows.columns)
-        return self.join("LEFT", plan, plan.lift(project(rows.relation, name_columns([checked]))))[
-            0
-        ]
+        rows = plan.lift(project(rows.relation, name_columns([checked])))
+        return self.join("LEFT", plan, rows)[0]
 
     def _exists(
         self, plan: Decorrelation, relation: Relation, conditions: Sequence[Expression]
@@ -308,6 +338,14 @@ class SubqueryJoins:
         return disjunction(cases)
 
     def _all(self, subquery: BoundSubquery, plan: Decorrelation) -> Expression:
+        """Return FALSE if any comparison is FALSE, otherwise NULL if any is NULL, or else TRUE.
+
+            SELECT a.x > ALL (SELECT b.x FROM b) FROM a
+
+        If any row violates `>`, the maximum does. MAX ignores NULL, so a second aggregate reports
+        NULLs. Both are NULL for an empty subquery, which yields TRUE. The argument needs a total
+        order, so `<` and `<=` overlook a NaN, which MIN ranks above all numbers.
+        """
         rows, (test,) = subquery.relation, subquery.tests
         if len(rows.fields) > 1 or is_nested(rows.types[0]):
             differs = self._exists(plan, rows, [predicate("NOT", test)])

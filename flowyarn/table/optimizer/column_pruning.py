@@ -3,6 +3,12 @@
 The state of a join, for example, is then smaller and does not change if a table gains a column.
 Each query is pruned on its own, so that its state does not depend on the other queries of the job.
 Queries still share a subplan if they use the same columns of it.
+
+    SELECT a.x FROM a JOIN b ON a.k = b.k
+
+This join stores only `a.k`, `a.x` and `b.k`. Rows that become equal remain duplicates, so the
+result has as many rows as before. Grouping keys determine the number of rows, and are never
+removed.
 """
 
 from __future__ import annotations

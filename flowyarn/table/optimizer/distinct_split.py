@@ -3,6 +3,15 @@
 The partial aggregation also groups by a bucket of the distinct value, which spreads the values of a
 key over the subtasks. Equal values share a bucket, so the final aggregation can add up the results
 of the buckets. Savepoints contain the buckets, so their computation must not change.
+
+For example, `SELECT k, COUNT(DISTINCT x) FROM a GROUP BY k` becomes:
+
+    SELECT k, SUM0(n)
+    FROM (SELECT k, COUNT(DISTINCT x) AS n FROM a GROUP BY k, bucket(x))
+    GROUP BY k
+
+NULL has a bucket of its own, so a key that has only NULLs keeps its group. A retraction reaches the
+bucket of the row that it retracts. AVG is split into a sum and a count.
 """
 
 from __future__ import annotations

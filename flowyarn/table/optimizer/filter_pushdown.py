@@ -2,6 +2,9 @@
 
 Terms keep their order. A term that can raise never moves ahead of another term, or to a place where
 it would be evaluated for additional rows. Volatile terms and calls of user code do not move.
+
+A deterministic term has the same result for a row and for its retraction, so the moves are also
+valid for changelogs. `filtered_input` explains the moves below a join.
 """
 
 from __future__ import annotations
@@ -82,6 +85,8 @@ class FilterPushdown:
 
     A relation that a query uses several times remains one relation. It is filtered by the OR of its
     consumers' filters.
+
+    Each consumer still applies its own filter, so the OR removes only rows that no consumer needs.
     """
 
     def __init__(self, settings: Settings, simplifier: Simplifier) -> None:
@@ -273,8 +278,13 @@ class FilterPushdown:
     ) -> tuple[Join, list[list[Expression]]]:
         """Simplify an outer join whose consumer discards the rows that are padded with NULLs.
 
+            SELECT * FROM a LEFT JOIN b ON a.k = b.k WHERE b.x > 0
+
+        `b.x > 0` is not true for a padded row, and all other rows are those of the inner join.
+
         In streaming mode, the join kind determines the changelog mode and the state, which a filter
         must not change. The join therefore remains, and the terms also filter the padded input.
+        A row that thereby loses its matches is padded, and the original term discards it.
 
         Returns:
             The join, and the terms by which each input can be filtered in addition.
@@ -388,7 +398,10 @@ def _recomputes(term: Expression, calc: Calc) -> bool:
 
 
 def _sees_same_rows(join: Join, terms: Terms, moved: Terms) -> bool:
-    """Return whether the last term can follow the others into the preserved input of a join."""
+    """Return whether the last term can follow the others into the preserved input of a join.
+
+    Each row of that input is in the result, so a term that can raise sees no additional row.
+    """
     *earlier, term = terms
     is_preserved = join.kind in ("LEFT", "RIGHT") and not (join.windowed or join.interval)
     return is_preserved and _is_movable(term) and set(map(id, earlier)) <= set(map(id, moved))
@@ -408,7 +421,12 @@ def _reads_time_bounds(join: Join, term: Expression) -> bool:
 
 
 def _rejected_columns(join: Join, above: Terms, not_null: frozenset[int]) -> set[int]:
-    """Return the input columns in which a NULL keeps a row from affecting the filtered result."""
+    """Return the input columns in which a NULL keeps a row from affecting the filtered result.
+
+        SELECT * FROM a LEFT JOIN b ON a.k = b.k JOIN c ON b.x = c.x
+
+    The second join discards the rows in which `b.x` is NULL, so the first can be an inner join.
+    """
     width, columns = len(join.left.fields), set[int]()
     conditions = [
         *conjuncts(join.condition),
@@ -423,7 +441,14 @@ def _rejected_columns(join: Join, above: Terms, not_null: frozenset[int]) -> set
 
 
 def _filterable_columns(relation: Relation, batch: bool) -> Mapping[int, int]:
-    """Map the output columns by which the first input can be filtered to that input's columns."""
+    """Map the output columns by which the first input can be filtered to that input's columns.
+
+        SELECT * FROM (SELECT k, SUM(x) AS total FROM a GROUP BY k) WHERE k > 1
+
+    A term on the keys removes whole groups or partitions, and does not affect the others. Not even
+    a constant term passes an aggregation without keys, which can have a row for an empty input. The
+    other relations copy the input's columns to each result row.
+    """
     source = relation.inputs[0]
     match relation:
         case GroupAggregate() | WindowAggregate() | RowWindowAggregate() | Match():

@@ -1,6 +1,13 @@
 """Join graphs, which describe a tree of regular joins independently of their order.
 
 The columns of all vertices are numbered consecutively. A set of vertices is a bit mask.
+
+    SELECT * FROM a LEFT JOIN b ON a.k = b.k JOIN c ON a.x = c.x
+
+Inner joins are a filtered Cartesian product, so every order has the same rows and duplicates. A
+LEFT, SEMI or ANTI join processes each left row independently, by the columns in its condition. `b`
+can therefore be joined before or after `c`, but only to a set that contains `a`. The right input of
+such a join is never flattened, because its own joins and filters decide which rows have a match.
 """
 
 from __future__ import annotations

@@ -78,7 +78,12 @@ class JoinOrder:
             self._find_equal_columns()
 
     def _find_equal_columns(self) -> None:
-        """Group the columns that are transitively equal, so that any two of them can be joined."""
+        """Group the columns that are transitively equal, so that any two of them can be joined.
+
+        `a.k = b.k AND b.k = c.k` allows joining `a` with `c` first. `keys` compares one column from
+        each side, which suffices because earlier joins have equated the columns within a side. No
+        join would equate two columns of the same vertex, so such an equality remains a term.
+        """
         owner, classes = self._graph.owner, list[dict[int, Reference]]()
         self.terms = []
         for term in self._graph.terms:

@@ -94,7 +94,12 @@ def renumbered(expression: Expression, new_index: Callable[[int], int]) -> Expre
 
 
 def factored(term: Expression) -> list[Expression]:
-    """Return terms that are equivalent to `term`, with the common terms of an OR first."""
+    """Return terms that are equivalent to `term`, with the common terms of an OR first.
+
+    `(a.k = b.k AND a.x = 1) OR (a.k = b.k AND b.x = 2)` yields the join key `a.k = b.k`. AND
+    distributes over OR in three-valued logic too. A common term that can raise stays in its
+    branches, where earlier terms may guard it.
+    """
     if not is_call(term, "OR") or is_volatile(term):
         return [term]
     branches = [
@@ -119,7 +124,12 @@ def factored(term: Expression) -> list[Expression]:
 
 
 def implied(term: Expression, columns: Collection[int]) -> Expression | None:
-    """Return a harmless condition on `columns` that is true whenever `term` is true, or None."""
+    """Return a harmless condition on `columns` that is true whenever `term` is true, or None.
+
+    `(a.x = 1 AND b.x = 2) OR (a.x = 5 AND b.x = 7)` implies `a.x = 1 OR a.x = 5`. Omitting a part
+    of an AND only weakens a condition, but each branch of an OR must contribute. The result can
+    accept more rows than `term`, so the caller must still apply `term`.
+    """
     if is_call(term, "AND"):
         parts = [implied(part, columns) for part in conjuncts(term)]
         return conjunction([part for part in parts if part is not None])

@@ -1,4 +1,12 @@
-"""Transitive predicates: a condition on a join key also holds for the key of the other input."""
+"""Transitive predicates: a condition on a join key also holds for the key of the other input.
+
+    SELECT * FROM a JOIN b ON a.k = b.k WHERE a.k > 1
+
+A row of `b` for which `b.k > 1` is not true cannot match, so it can be removed unless the join
+emits the unmatched rows of `b`. Only comparisons with constants are copied, because a function
+could distinguish equal values of different types. A condition on an input that an outer join pads
+with NULLs does not hold for that join's result.
+"""
 
 from __future__ import annotations
 

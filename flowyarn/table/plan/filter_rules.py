@@ -84,6 +84,12 @@ def is_harmless(expression: Expression) -> bool:
 def filtered_input(kind: str, columns: Collection[int], width: int, *, in_on: bool) -> int | None:
     """Return the input of a join, 0 or 1, that a condition on `columns` can filter, or None.
 
+        SELECT * FROM a LEFT JOIN b ON a.k = b.k AND b.x > 0 WHERE a.x > 0
+
+    A term in ON can filter an input whose unmatched rows are discarded, here `b`. A row of `a` that
+    fails ON must still be emitted. A term in WHERE can filter an input that is never padded, here
+    `a`. Removing a row of `b` instead could create a padded row that WHERE has not tested.
+
     Args:
         width: The number of columns of the left input.
         in_on: Whether the condition is part of ON. Otherwise, it filters the result of the join.

@@ -189,13 +189,16 @@ def _production_overview(section: Section) -> str:
     steady = [ratio for case, ratio in section.ratios(FLINK, "cores").items() if "1,000" in case]
     text = (
         f"flowyarn needs {_range(backlog)} times Flink's CPU on a backlog, and {_range(steady)} "
-        "times at 1,000 records per second."
+        "times Flink's CPU at a steady 1,000 records per second."
     )
     if overloaded := _overloaded_cases(section, FLINK):
-        text += f" It cannot keep up in these cases, which Flink sustains: {'; '.join(overloaded)}."
+        text += (
+            " flowyarn cannot keep up with the following jobs and input rates, which Flink "
+            f"sustains: {'; '.join(overloaded)}."
+        )
     case, ratio = max(section.ratios(FLINK, "p99").items(), key=lambda item: item[1])
     if ratio > 1:
-        text += f" Its p99 latency is up to {factor(ratio)} times Flink's ({case})."
+        text += f" flowyarn's p99 latency is up to {factor(ratio)} times Flink's ({case})."
     note = (
         "Lower values are better, and the lowest CPU usage is bold. Each latency and memory figure "
         "comes from one run. Flink's latency depends on its garbage collector and mini-batches, "
@@ -278,9 +281,10 @@ def _highlight(comparisons: Sequence[_Comparison]) -> str:
     text = (
         f"On Nexmark, flowyarn needs {_multiple(java.mean)} times the CPU of Flink's Java API "
         f"({_multiple(max(java.ratios.values()))} times for the worst query) and "
-        f"{_multiple(sql.mean)} times that of Flink SQL. Its best case is small lambdas that "
-        f"flowyarn can vectorize, where PyFlink needs {_multiple(1 / lambdas.mean)} "
-        "times as much CPU. These figures are geometric means."
+        f"{_multiple(sql.mean)} times the CPU of Flink SQL. flowyarn does best on jobs with "
+        "simple lambda functions, which it vectorizes. On these jobs, PyFlink needs "
+        f"{_multiple(1 / lambdas.mean)} times as much CPU as flowyarn. Each overall ratio is the "
+        "geometric mean of a benchmark's jobs."
     )
     return textwrap.fill(text, 100)
 
@@ -334,7 +338,8 @@ def _inputs(section: Section, systems: Sequence[str]) -> str:
         facts = [f"{_span(sizes)} records"] if sizes else []
         facts += [f"{_span(runs)} round{'s' * (max(runs) > 1)} per case"] if runs else []
         completed = [s for s in series if s.error != OVERLOADED]
-        facts.append(f"{sum(s.is_checked for s in series)} of {len(completed)} results verified")
+        verified = f"{sum(s.is_checked for s in series)} of {len(completed)} results verified"
+        facts.append("measured for CPU time only" if system == DUCKDB else verified)
         lines.append(f"- {system}: {', '.join(facts)}.")
     return "\n".join(lines)
 
@@ -360,8 +365,10 @@ def _origin(section: Section) -> str:
 
 
 def _provenance(sections: Sequence[Section]) -> str:
-    machines = " or ".join(sorted({section.setup["Machine"] for section in sections}))
-    text = f"Each section states the commit at which it was measured, on one machine ({machines})."
+    text = (
+        "Each benchmark ran on a [single machine](#machine-versions-and-load), and its section "
+        "states the measured commit."
+    )
     if any(section.is_quick for section in sections):
         text += " **This run used `--quick`. Its inputs are too small to support any conclusion.**"
     return text
@@ -371,16 +378,18 @@ def _conditions(sections: Mapping[str, Section]) -> str:
     setup: dict[str, set[str]] = {}
     for section in sections.values():
         for component, description in section.setup.items():
-            if description:  # a suite installs only the systems that it runs
+            # A suite installs only the systems that it runs. Machines are listed per section.
+            if description and component != "Machine":
                 setup.setdefault(component, set()).add(description)
     versions = [[component, " and ".join(sorted(names))] for component, names in setup.items()]
     loads = [
-        [f"`{name}`", section.setup.get("Python", "–")]
+        [f"`{name}`", section.setup["Machine"], section.setup.get("Python", "–")]
         + [f"{section.duration_s / 60:.1f}", f"{section.busy_cores:.2f}"]
         + [f"{load:.1f}" for load in section.loads]
         for name, section in sections.items()
     ]
-    titles = ["Section", "Python", "Minutes", "Busy cores before", "Mean load", "Maximum load"]
+    titles = ["Section", "Machine", "Python", "Duration (minutes)", "Background CPU (cores)"]
+    titles += ["Mean load average", "Maximum load average"]
     return f"{_table(['Component', 'Description'], versions)}\n\n{_table(titles, loads)}"
 
 

@@ -400,6 +400,7 @@ def parse_properties(values: Iterable[str], option: str) -> dict[str, str]:
 resnapshot_option = click.option(
     "--resnapshot",
     is_flag=True,
-    help="Start without state, copy the tables of the CDC sources again, and replace the contents "
-    "of the Iceberg and Delta upsert tables that they feed, each in one commit.",
+    help="Rebuild the job's Iceberg and Delta upsert tables from a new snapshot of its CDC "
+    "sources. The job starts with empty state, and replaces the contents of each table in one "
+    "commit.",
 )

@@ -24,9 +24,10 @@ def publish_environment(
 ) -> None:
     """Publishes the Python environment for YARN.
 
-    The command uploads its own interpreter and packages, including editable packages, to DIRECTORY
-    on HDFS. Clients that set `yarn.provided.lib.dirs` to DIRECTORY then start YARN applications
-    without uploading an environment. The files and any new directories are world-readable.
+    The command uploads the current Python interpreter and its packages, including editable
+    installs, to DIRECTORY on HDFS. Clients that set `yarn.provided.lib.dirs` to DIRECTORY then
+    start YARN applications without uploading an environment. The files and any new directories are
+    world-readable.
 
     Publishing again affects only new applications. Existing files are never changed or deleted.
     """

@@ -59,8 +59,8 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "--allowChangedFilters",
     "allow_changed_filters",
     is_flag=True,
-    help="Restore a SQL job even if a filter on updating input has changed, such as a HAVING "
-    "clause. The results can then be wrong permanently.",
+    help="Restore a SQL job even if you changed a filter on an updating table, such as a HAVING "
+    "clause. The results can then stay wrong permanently.",
 )
 @click.option(
     "-cm",

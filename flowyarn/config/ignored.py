@@ -39,7 +39,7 @@ IGNORED_PREFIXES: Final = {
             execution.batch-shuffle-mode execution.batch.adaptive. execution.batch.speculative.
             jobmanager.adaptive-batch-scheduler. jobmanager.partition.hybrid. slot.idle.timeout
             job-event.store. slow-task-detector. taskmanager.load-balance.mode""",
-        "flowyarn has its own timeouts and retries for this": """cleanup-strategy.exponential-delay.
+        "flowyarn uses its own timeouts and retries": """cleanup-strategy.exponential-delay.
             cleanup-strategy.fixed-delay. kubernetes.transactional-operation.
             resourcemanager.job.timeout
             resourcemanager.previous-worker.recovery.timeout
@@ -62,7 +62,7 @@ IGNORED_PREFIXES: Final = {
             execution.sort-partition.memory pipeline.cep.sharedbuffer.
             pipeline.operator-chaining.chain-operators-with-different-max-parallelism
             pipeline.watermark-alignment.allow-unaligned-source-splits taskmanager.runtime.""",
-        "a query has only one plan, and its operators have no tuning options": """
+        "the SQL optimizer and operators have no such tuning options": """
             table.exec.async-lookup. table.exec.deduplicate.mini-batch.
             table.exec.disabled-operators table.exec.interval-join.min-cleanup-interval
             table.exec.local-hash-agg. table.exec.operator-fusion-codegen.
@@ -71,7 +71,7 @@ IGNORED_PREFIXES: Final = {
             table.exec.sort.async-merge-enabled table.exec.sort.max-num-file-handles
             table.exec.spill-compression. table.exec.window-agg.buffer-size-limit
             table.generated-code. table.optimizer.""",
-        "flowyarn has no compiled plans, and derives the identity of state from the query": """
+        "flowyarn has no compiled plans, and derives operator IDs from the query": """
             table.exec.uid. table.plan.""",
         "flowyarn has no metric or trace reporters; let Prometheus scrape `/metrics` on the REST "
         "server": "metrics. traces.",

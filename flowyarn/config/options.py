@@ -79,8 +79,8 @@ OBJECT_REUSE: ConfigOption[bool] = _option(
 AUTO_WATERMARK_INTERVAL: ConfigOption[Duration] = _option(
     "pipeline.auto-watermark-interval", _DURATION, _ms(200),
     description="Interval between calls to periodic watermark generators. 0 disables the calls. "
-    "Unless this option is set, the generators are also called after each burst of records (see "
-    "`execution.buffer-timeout.interval`).",
+    "If you do not set this option explicitly, the generators are also called whenever the source "
+    "has emitted all available records, which reduces latency.",
 )
 GLOBAL_JOB_PARAMETERS: ConfigOption[dict[str, str] | None] = _option(
     "pipeline.global-job-parameters", _MAP, None,
@@ -133,15 +133,15 @@ INTERLEAVE_TIMERS: ConfigOption[bool] = _option(
 BUFFER_TIMEOUT_ENABLED: ConfigOption[bool] = _option(
     "execution.buffer-timeout.enabled", _BOOLEAN, True,
     description="Whether a task sends a partially filled batch of output records downstream once "
-    "`execution.buffer-timeout.interval` has elapsed. Sources collect records for that interval "
-    "either way.",
+    "`execution.buffer-timeout.interval` has elapsed. This option does not change how long "
+    "sources buffer the records that they read.",
 )
 BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.buffer-timeout.interval", _DURATION, _ms(100), old=("execution.buffer-timeout",),
-    description="Latency budget of a job. An unbounded source collects records for up to this time "
-    "and emits them together, which saves CPU time. Other tasks pass them on within a few "
-    "milliseconds, and an idle job processes a record at once. A busy task buffers its output for "
-    "at most this time. 0 disables all of this buffering.",
+    description="Maximum time for which records are buffered to form larger batches, which saves "
+    "CPU time. Under light load, records wait this long only in unbounded sources, and downstream "
+    "tasks forward them within a few milliseconds. Under heavy load, each task can buffer its "
+    "output for this long. An idle job processes a new record immediately. 0 disables buffering.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
     "sink.commit-interval", _DURATION, _min(1),
@@ -229,11 +229,16 @@ RESTART_BACKOFF_ATTEMPTS: ConfigOption[int | None] = _option(
     description="Number of consecutive times that `exponential-delay` restarts a job before the "
     "job fails. Unlimited by default.",
 )
+
+# -------------------------------------------------------------------------- Excluding failing hosts
+_section = "Excluding failing hosts"
+
 EXCLUDE_ENABLED: ConfigOption[bool] = _option(
     "jobmanager.exclude-on-failure.enabled", _BOOLEAN, True,
-    description="Whether a job that fails repeatedly on one host, or between two hosts, restarts "
-    "on other hosts. A job stays if no other host has slots for it. For all "
-    "`jobmanager.exclude-on-failure` options, the job's setting overrides the cluster's setting.",
+    description="Whether a job excludes a host on which its tasks or network connections fail "
+    "repeatedly, and restarts on other hosts. If no other host has slots for the job, the job "
+    "keeps using the failing host. For all `jobmanager.exclude-on-failure` options, the job's "
+    "setting overrides the cluster's setting.",
 )
 EXCLUDE_FAILURES: ConfigOption[int] = _option(
     "jobmanager.exclude-on-failure.max-failures-per-host", _INTEGER, 2, minimum=1,
@@ -242,9 +247,10 @@ EXCLUDE_FAILURES: ConfigOption[int] = _option(
 )
 EXCLUDE_WINDOW: ConfigOption[Duration] = _option(
     "jobmanager.exclude-on-failure.window", _DURATION, _min(10),
-    description="Time for which a failure counts against a host. The restart delay and twice "
-    "`heartbeat.timeout` are added, and for a failed checkpoint also the time that checkpoints "
-    "can take to fail the job again.",
+    description="Time window in which failures on a host are counted toward excluding the host. "
+    "To allow for the time needed to detect the next failure, flowyarn extends the window by the "
+    "restart delay plus twice `heartbeat.timeout`. After a checkpoint failure, flowyarn also adds "
+    "the time that the job can take to exceed its tolerable number of failed checkpoints again.",
 )
 EXCLUDE_TIMEOUT: ConfigOption[Duration] = _option(
     "jobmanager.exclude-on-failure.timeout", _DURATION, _min(60),
@@ -413,22 +419,24 @@ IGNORE_UNCLAIMED_STATE: ConfigOption[bool] = _option(
 )
 ALLOW_CHANGED_FILTERS: ConfigOption[bool] = _option(
     "execution.state-recovery.allow-changed-filters", _BOOLEAN, False,
-    description="Whether to restore a SQL job in which a filter on updating input has changed, "
-    "such as a HAVING clause (`--allowChangedFilters`). The results can then be wrong permanently, "
-    "because the new filter applies to the retractions of rows that passed the old one. "
-    "`flow apply` requires this option for any changed filter.",
+    description="Whether a SQL job may be restored after you changed a filter on an updating "
+    "table, such as a HAVING clause (`--allowChangedFilters`). The new filter can drop the "
+    "retraction of a row that the old filter accepted, so results can stay wrong permanently. "
+    "`flow apply` also requires this option if you changed a filter on an insert-only table.",
 )
 ALLOW_UNMATCHED_RETRACTIONS: ConfigOption[bool] = _option(
     "execution.state-recovery.allow-unmatched-retractions", _BOOLEAN, False,
-    description="Whether a stateful SQL operator may start empty although its input is updating "
-    "and is restored. The operator then receives retractions of rows that it never received, so "
-    "its results can be wrong permanently.",
+    description="Whether a restored SQL job may contain an operator that starts with empty state "
+    "but consumes the updates of a restored operator. An example is a new aggregation over the "
+    "result of an existing GROUP BY. The new operator receives retractions of rows that it has "
+    "never seen, so its results can stay wrong permanently.",
 )
 RESNAPSHOT: ConfigOption[bool] = _option(
     "execution.resnapshot", _BOOLEAN, False,
-    description="Whether a job that starts without state copies the tables of its CDC sources "
-    "again and replaces the contents of its Iceberg and Delta upsert tables, each in one commit "
-    "(`--resnapshot`). The job also replaces the inactive replication slots that its sources name.",
+    description="Whether to rebuild the job's Iceberg and Delta upsert tables from a new snapshot "
+    "of its CDC sources (`--resnapshot`). The job starts with empty state, and replaces the "
+    "contents of each sink table in one commit. If the replication slot of a Postgres CDC source "
+    "already exists and is inactive, the job recreates the slot.",
 )
 CLAIM_MODE: ConfigOption[str] = _option(
     "execution.state-recovery.claim-mode", _ENUM, "NO_CLAIM", choices=("NO_CLAIM",),
@@ -680,8 +688,9 @@ TABLE_JOIN_REORDER: ConfigOption[bool] = _option(
 )
 TABLE_DISABLED_RULES: ConfigOption[list[str] | None] = _option(
     "flowyarn.table.optimizer.disabled-rules", _LIST, None,
-    description="Optimizer rules that are not applied, such as `join-reordering;implied-filters`. "
-    "Disabling a rule does not change the result of a query, but can change its state.",
+    description="Optimizer rules to disable, such as `join-reordering;implied-filters`. Disabling "
+    "a rule does not change the result of a query, but can change the state that the query stores "
+    "in savepoints.",
 )
 TABLE_BROADCAST_BYTES: ConfigOption[int] = _option(
     "table.optimizer.join.broadcast-threshold", _INTEGER, 16 * _MB, minimum=-1,
@@ -691,10 +700,10 @@ TABLE_BROADCAST_BYTES: ConfigOption[int] = _option(
 )
 TABLE_AGG_PHASE_STRATEGY: ConfigOption[str] = _option(
     "table.optimizer.agg-phase-strategy", _ENUM, "AUTO", choices=("AUTO", "ONE_PHASE", "TWO_PHASE"),
-    description="Whether subtasks aggregate rows locally before the exchange. ONE_PHASE disables "
-    "the local phase, and TWO_PHASE uses it for every aggregation that supports it. In streaming "
-    "mode, AUTO uses it only while frequent keys account for most rows. The option does not affect "
-    "state.",
+    description="Strategy for local-global aggregation, in which each subtask pre-aggregates its "
+    "rows before the shuffle. ONE_PHASE never pre-aggregates, and TWO_PHASE pre-aggregates "
+    "wherever possible. In streaming mode, AUTO pre-aggregates only while most rows belong to hot "
+    "keys. Changing this option does not affect state compatibility.",
 )
 #: The key that the split adds. The label of the state contains it, which explains a failed restore.
 DISTINCT_BUCKET: Final = "$bucket"
@@ -711,23 +720,23 @@ TABLE_DISTINCT_BUCKETS: ConfigOption[int] = _option(
 )
 MINI_BATCH: ConfigOption[bool | None] = _option(
     "table.exec.mini-batch.enabled", _BOOLEAN, None,
-    description="Whether GROUP BY, Top-N and deduplication may emit only the net changes of a "
-    "mini-batch, instead of the changes of each input row. This is faster and produces fewer "
-    "updates. By default, changes are merged unless an at-least-once upsert sink could retain "
-    "outdated rows after a recovery. True always merges them. Flink's default is false.",
+    description="Whether GROUP BY, Top-N and deduplication merge the updates of a key within a "
+    "mini-batch, which is faster and emits fewer updates. If true, updates are always merged. If "
+    "unset, they are merged except where merging could leave outdated rows in an at-least-once "
+    "upsert sink after a recovery. Flink's default is false.",
 )
 MINI_BATCH_LATENCY: ConfigOption[Duration | None] = _option(
     "table.exec.mini-batch.allow-latency", _DURATION, None,
-    description="Maximum time for which each stateful SQL operator buffers rows to process them "
-    "together. An operator that has been idle for this time processes rows at once. 0 disables "
-    "buffering. By default, the operators share the latency budget of "
-    "`execution.buffer-timeout.interval`.",
+    description="Maximum time for which each stateful SQL operator buffers rows for a mini-batch. "
+    "An operator that has been idle for this long processes new rows immediately. 0 disables "
+    "buffering. If unset, `execution.buffer-timeout.interval` controls the buffering for the job "
+    "as a whole.",
 )
 MINI_BATCH_ROWS = 32_768
 MINI_BATCH_SIZE: ConfigOption[int] = _option(
     "table.exec.mini-batch.size", _INTEGER, MINI_BATCH_ROWS,
-    description="Maximum number of rows that a stateful SQL operator processes together. Flink's "
-    "default, -1, is accepted and means the default.",
+    description="Maximum number of rows in a mini-batch of a stateful SQL operator. The value -1, "
+    "which is Flink's default, is treated as 32768.",
 )
 ARROW_BATCH_SIZE: ConfigOption[int] = _option(
     "python.fn-execution.arrow.batch.size", _INTEGER, 1000, minimum=1,
@@ -853,10 +862,10 @@ HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
 HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
     "heartbeat.timeout", _DURATION, _s(50),
     description="Time without a heartbeat after which a JobManager or TaskManager is considered "
-    "dead, and time without an answer from the other host after which a data connection fails. "
-    "TaskManagers use the JobManager's value for both. A crashed process is detected immediately "
-    "because its connection closes. Each process also applies its own value to connections to "
-    "HDFS DataNodes. On YARN, a JobManager that hangs for this long is replaced.",
+    "dead. On YARN, such a JobManager is replaced. A crashed process is detected immediately. The "
+    "timeout also applies to unresponsive data connections between slots and to HDFS DataNodes. "
+    "The value configured on the JobManager applies to the whole cluster, except that each "
+    "process reads the DataNode timeout from its own configuration.",
 )
 ATTEMPTS_HISTORY: ConfigOption[int] = _option(
     "jobmanager.execution.attempts-history-size", _INTEGER, 16,
@@ -888,9 +897,9 @@ _section = "Resource manager"
 
 SLOT_REQUEST_TIMEOUT: ConfigOption[Duration] = _option(
     "slot.request.timeout", _DURATION, _min(5),
-    description="Time that a job waits for slots before it fails. For a streaming job that has "
-    "already run, the restart strategy applies to this failure. The job's setting overrides the "
-    "cluster's setting.",
+    description="Time that a job waits for slots before it fails. If a streaming job times out "
+    "while restarting, its restart strategy decides whether it tries again. The job's setting "
+    "overrides the cluster's setting.",
 )
 SLOTS_MIN: ConfigOption[int] = _option(
     "slotmanager.number-of-slots.min", _INTEGER, 0, minimum=0,
@@ -961,9 +970,9 @@ TASKMANAGER_ID: ConfigOption[str | None] = _option(
 TASKMANAGER_REGISTRATION_TIMEOUT: ConfigOption[Duration] = _option(
     "taskmanager.registration.timeout", _DURATION, _min(5),
     old=("taskmanager.maxRegistrationDuration",),
-    description="Time that a TaskManager tries to connect to its JobManager before it exits. "
-    "Unless this option is set, a standalone TaskManager that has lost a JobManager on another "
-    "machine keeps trying.",
+    description="Time that a TaskManager tries to connect to its JobManager before it exits. If "
+    "you do not set this option explicitly, a standalone TaskManager that loses its connection to "
+    "a remote JobManager tries to reconnect indefinitely.",
 )
 TMP_DIRS: ConfigOption[str | None] = _option(
     "io.tmp.dirs", _STRING, None, old=("taskmanager.tmp.dirs",),
@@ -1020,9 +1029,9 @@ CANCELLATION_GRACE: ConfigOption[Duration] = _option(
 )
 CHANNEL_CREDIT: ConfigOption[int] = _option(
     "network.channel.credit", _MEMORY, _MB, minimum=64 << 10,
-    description="Maximum number of bytes that a subtask may send on a network channel before the "
-    "receiving subtask has processed them. If the receiver has many input channels, each gets "
-    "less, because they share 2 MiB with a minimum of 64 KiB per channel.",
+    description="Maximum amount of in-flight data per network channel, that is, data that the "
+    "receiving subtask has not processed yet. The limit is lower for a subtask with many input "
+    "channels, which share a total of 2 MiB. Each channel gets at least 64 KiB.",
 )
 BUFFER_DEBLOAT: ConfigOption[bool] = _option(
     "taskmanager.network.memory.buffer-debloat.enabled", _BOOLEAN, True,
@@ -1388,9 +1397,10 @@ YARN_DEPLOYMENT_TIMEOUT: ConfigOption[Duration] = _option(
 )
 YARN_QUEUE_CHECK: ConfigOption[bool] = _option(
     "yarn.queue-check.enabled", _BOOLEAN, True,
-    description="Whether a new application or job fails without waiting for a timeout if it "
-    "exceeds the maximum capacity or the user limit of its YARN queue. Disable the check if the "
-    "cluster adds nodes on demand and the queue is limited to a share of the cluster.",
+    description="Whether to fail a new application or job early if it needs more resources than "
+    "its YARN queue allows (maximum capacity or user limit). If false, it waits for the resources "
+    "until a timeout expires. Disable the check on an autoscaling YARN cluster, where a queue's "
+    "percentage limit allows more resources as nodes are added.",
 )
 YARN_HDFS_RETRY_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.hdfs.failover-timeout", _DURATION, _min(3),

@@ -94,12 +94,10 @@ LENGTH: ConfigOption[int | None] = ConfigOption(
     "fields.#.length",
     OptionType.INTEGER,
     minimum=0,
-    description="Length of a random string or binary value, or number of elements generated for a "
-    "collection. By default, a string or binary value has the length of its declared type, or "
-    "100 for STRING and BYTES, and a collection has 3 elements. The length cannot exceed the "
-    "declared length, and cannot be set for CHAR and BINARY. To configure a nested value, "
-    "replace `#` with its path, such as `address.city` for a ROW field, `tags.element` for array "
-    "elements, or `prices.key` and `prices.value` for a map.",
+    description="Length of a random string or binary value, or number of elements in a "
+    "collection. The default is 100 for STRING and BYTES, and 3 for collections. For VARCHAR(n) "
+    "and VARBINARY(n), n is both the default and the maximum. Cannot be set for CHAR and BINARY. "
+    "For a nested value, replace `#` with a path such as `address.city` or `tags.element`.",
 )
 VAR_LEN: ConfigOption[bool] = ConfigOption(
     "fields.#.var-len",

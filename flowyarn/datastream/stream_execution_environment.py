@@ -309,7 +309,7 @@ _IGNORED_OPTION_REASONS = {
     "execution.checkpointing.": "these checkpointing options are not supported yet",
     "state.backend.type": "state is stored in memory (hashmap)",
     "state.": "these state backend options are not supported",
-    "table.optimizer.": "a query has only one plan",
+    "table.optimizer.": "the SQL optimizer has no such tuning options",
     "table.dynamic-table-options.enabled": "OPTIONS hints on tables are always enabled",
     "taskmanager.memory.": "TaskManager memory is configured when the cluster is started",
 }

@@ -413,14 +413,15 @@ OPERATOR: Final = Scope(
         _counter(
             COMBINED_RECORDS,
             "records",
-            "Number of records by which local aggregation has reduced the input of a streaming SQL "
-            "aggregation. Add `numRecordsIn` to get the number of input rows.",
+            "Number of records that local pre-aggregation has eliminated before a streaming SQL "
+            "aggregation. For example, combining 100 rows into 10 records adds 90 to this metric "
+            "and 10 to `numRecordsIn`.",
         ),
         _gauge(
             "spilledInputBytes",
             "bytes",
-            "Amount of input that a batch SQL operator has written to local disk because its query "
-            "was not ready to read it.",
+            "Amount of input that a batch SQL operator has spilled to local disk because the "
+            "input arrived before the operator could process it.",
         ),
         _gauge(
             "slotSpillFileBytes",
@@ -438,13 +439,14 @@ LOOKUP_CACHE: Final = Scope(
         _counter(
             "cache.missCount",
             "",
-            "Number of lookups that waited for the external table. The value is 0 if the whole "
-            "table is loaded.",
+            "Number of lookups that missed the cache and waited for the external table. Always 0 "
+            "if the cache loads the whole table.",
         ),
         _counter(
             "cache.loadCount",
             "",
-            "Number of keys that were fetched, or number of loads of the whole table.",
+            "Number of keys fetched from the external table. If the cache loads the whole table, "
+            "each load counts as 1.",
         ),
         _counter(
             "cache.numLoadFailures",

@@ -33,18 +33,23 @@ Put passwords, tokens and keys in `flow-conf.yaml`, and make the file private wi
 not pass secrets with `-D`, because other users can see a command line in `ps`. flowyarn masks
 secrets when it displays the configuration.
 
-An unknown key causes a warning that suggests the closest known key. A misspelled checkpointing or
-state recovery key is rejected, because the job could lose its state. A Flink option that is not on
-this page is rejected, because ignoring it could change a result, a guarantee or security.
-Deprecated keys are accepted with a warning.
+flowyarn checks every configuration key:
+
+- A deprecated key is accepted with a warning.
+- An unsupported Flink option is rejected, unless it is [safe to ignore](#ignored-flink-options).
+- A misspelled checkpointing or state recovery key is rejected, because the job could lose state.
+- Any other unknown key causes a warning that suggests the closest known key.
 """
 
 _IGNORED_HEAD: Final = f"""\
 ## Ignored Flink options
 
-The other options of Flink 1.20 that start with one of the following prefixes are ignored with a
-warning. The options `env.java.*` are rejected if they set a Java agent, or a Java property for the
-time zone, the locale, the encoding or security. These options are also rejected:
+flowyarn ignores an unsupported Flink 1.20 option with a warning if its key starts with a prefix in
+the table below.
+
+An `env.java.*` option is rejected if it sets a Java agent, or a Java property for the time zone,
+the locale, the encoding or security. The following options are always rejected, because ignoring
+them could affect results or security:
 {", ".join(f"`{key}`" for key in EXCEPTIONS)}.
 """
 

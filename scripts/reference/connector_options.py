@@ -197,9 +197,8 @@ def _rejection(option: UnsupportedOption, options: Sequence[ConfigOption[Any]]) 
     if not hint.startswith("flowyarn"):
         hint = hint[0].upper() + hint[1:]
     has_exceptions = any(other is not option and matches(option, other.key) for other in options)
-    return (
-        f"Applies to the keys that are not listed here. {hint}." if has_exceptions else f"{hint}."
-    )
+    scope = "All other options with this prefix are rejected. " if has_exceptions else ""
+    return f"{scope}{hint}."
 
 
 def _default(option: ConfigOption[Any]) -> str:

@@ -76,9 +76,9 @@ class ClusterHandlers:
     async def overview(self, request: Request) -> Response:
         """Return the number of TaskManagers, of slots, and of jobs in each status.
 
-        While TaskManagers fail to start, `failed-starts` is the number of failures and
-        `last-start-failure` is the latest cause. The cause quotes a log, so only clients that may
-        read logs receive it.
+        If TaskManagers are failing to start, the field `failed-starts` counts the failures, and
+        `last-start-failure` describes the latest one. That description contains a log excerpt, so
+        it is returned only to clients with permission to read logs.
         """
         overview = cluster_responses.overview(self._jobs.overview(), __version__)
         if "last-start-failure" in overview and not await may_read_logs(request):

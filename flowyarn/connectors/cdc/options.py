@@ -152,7 +152,7 @@ _DEBEZIUM_TUNING: Final = ignored_options(
     },
 )
 _DEBEZIUM_EVENTS: Final = ignored_options(
-    "a table contains only the changes of rows",
+    "the source emits only inserts, updates and deletes",
     {
         "debezium.include.schema.changes": "whether Debezium emits events for DDL",
         "debezium.tombstones.on.delete": "whether Debezium emits a tombstone after a delete",
@@ -172,19 +172,20 @@ _KEY_RETRIEVAL: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="true",
     choices=("true",),
-    description="Whether the client may request MySQL's public key on a connection without TLS. "
-    "To prevent that, use TLS.",
+    description="For MySQL only, whether the client may request the server's public key to log in "
+    "without TLS. To avoid this request, connect with TLS.",
 )
 _DISABLED_FEATURES: Final = [
     ConfigOption[str](key, OptionType.ENUM, "false", description, choices=("false",))
     for key, description in (
         (
             "scan.newly-added-table.enabled",
-            "Whether a restored job reads a snapshot of tables that were added to its options.",
+            "Whether a restored job reads a snapshot of tables that you added to `table-name`.",
         ),
         (
             "scan.read-changelog-as-append-only.enabled",
-            "Whether every change is emitted as an insert. Use `to_changelog_stream` instead.",
+            "Whether every change is emitted as an insert. To process changes as ordinary "
+            "records, convert the table with `to_changelog_stream()`.",
         ),
     )
 ]

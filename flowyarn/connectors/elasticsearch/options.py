@@ -178,7 +178,7 @@ OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
     FORMAT,
     *ignored_options(
         "`sink.bulk-flush.backoff.*` limits the retries",
-        {"connection.max-retry-timeout": "a limit of old Elasticsearch clients for retries"},
+        {"connection.max-retry-timeout": "the retry timeout of old Elasticsearch clients"},
     ),
     *ignored_options(
         "only Elasticsearch 6 has document types", {"document-type": "the type of the documents"}
@@ -192,5 +192,5 @@ OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
 )
 
 UNSUPPORTED_OPTIONS: Final = {
-    "json.*": "convert the columns in the query, for example with DATE_FORMAT",
+    "json.*": "to change how a value is written, format it in the query, as with DATE_FORMAT",
 }

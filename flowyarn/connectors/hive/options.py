@@ -42,7 +42,8 @@ STREAMING: ConfigOption[bool] = ConfigOption(
     OptionType.BOOLEAN,
     default=False,
     description="Whether the source continuously reads new data, which makes the table unbounded. "
-    "Scans ignore this option in batch mode. In a lookup join, it selects the latest partition.",
+    "Scans ignore this option in batch mode. To use only the latest partition in a lookup join, "
+    "enable this option and set `streaming-source.partition.include` to `latest`.",
 )
 MONITOR_INTERVAL: ConfigOption[Duration] = ConfigOption(
     "streaming-source.monitor-interval",

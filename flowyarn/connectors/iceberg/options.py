@@ -37,8 +37,8 @@ TABLE: ConfigOption[str | None] = ConfigOption(
 _CATALOG_TYPE: ConfigOption[str | None] = ConfigOption(
     "catalog-type",
     choices=CATALOG_TYPES,
-    description="Type of the catalog. Tables in a `hadoop` catalog are read-only. If unset, "
-    "`catalog-impl` determines the type, and without both options the type is `hive`.",
+    description="Type of the catalog. Defaults to `hive` unless `catalog-impl` is set. Tables in "
+    "a `hadoop` catalog are read-only.",
 )
 _CATALOG_IMPL: ConfigOption[str | None] = ConfigOption(
     "catalog-impl",
@@ -94,8 +94,8 @@ _IO_IMPL: ConfigOption[str | None] = ConfigOption(
             )
         ]
     ),
-    description="In Flink, the Java class that accesses files. Only Iceberg's own classes are "
-    "allowed, because a custom class could encrypt files or provide credentials.",
+    description="In Flink, the `FileIO` class that accesses files. A custom class is rejected, "
+    "because ignoring it could bypass its encryption or credentials.",
     no_effect="the scheme of a table's location selects the file system",
 )
 _CLIENT_TUNING: Final = ignored_options(

@@ -114,7 +114,7 @@ READ_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
         dict.fromkeys(("split-file-open-cost", "split-lookback"), "a setting for combining files"),
     ),
     *ignored_options(
-        "the source chooses the snapshots to plan at once, and reads the statistics that it needs",
+        "the source determines this setting automatically",
         {
             "include-column-stats": "whether splits contain column statistics",
             "max-planning-snapshot-count": "the number of snapshots that are planned at once",
@@ -125,7 +125,7 @@ READ_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
         {"max-allowed-planning-failures": "the number of tolerated failures to plan splits"},
     ),
     *ignored_options(
-        "a column whose name differs in case from the Iceberg table's is an error",
+        "column names are always case-sensitive",
         {"case-sensitive": "whether column names are case-sensitive"},
     ),
 )

@@ -73,8 +73,9 @@ FETCH_SIZE: ConfigOption[int] = ConfigOption(
     "scan.fetch-size",
     OptionType.INTEGER,
     default=0,
-    description="Number of rows that a scan fetches from the database at a time. 0 selects 1024 "
-    "rows, as does -2147483648, which makes MySQL's Java driver stream a result.",
+    description="Number of rows that a scan fetches from the database at a time. 0 means 1024 "
+    "rows. The value -2147483648, which Flink jobs use to stream results from MySQL, is treated "
+    "as 0.",
 )
 AUTO_COMMIT: ConfigOption[bool] = ConfigOption(
     "scan.auto-commit",

@@ -24,10 +24,10 @@ KEEP_EXISTING_ROWS: ConfigOption[bool] = ConfigOption(
     "keep-existing-rows",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether a job without state may upsert a CDC snapshot into a table that already "
-    "has rows. Set this option to merge several sources into one table. Rows of an earlier copy "
-    "that have since been deleted from the database then stay in the table, and `--resnapshot` is "
-    "rejected.",
+    description="Whether a new job may upsert the initial snapshot of a CDC source into a "
+    "non-empty table, for example to merge several sources into one table. Existing rows stay in "
+    "the table even if they no longer exist in the source database. Cannot be combined with "
+    "`--resnapshot`.",
 )
 COMPACTION: ConfigOption[bool | None] = ConfigOption(
     "flowyarn.compaction.enabled",

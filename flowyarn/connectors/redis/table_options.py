@@ -50,13 +50,14 @@ MODE: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="STRING",
     choices=("STRING", "HASH"),
-    description="Redis type that stores a row. A `STRING` contains the only column outside the "
-    "primary key, or all such columns in a `format`. A `HASH` has one field for each such column.",
+    description="Redis data type in which each row is stored. `HASH` stores each non-key column "
+    "in a hash field. `STRING` stores a single non-key column as a string. To store several "
+    "columns in one string, also set `format`.",
 )
 FORMAT: ConfigOption[str | None] = ConfigOption(
     "format",
-    description="Format of a string that contains the columns outside the primary key, such as "
-    "`json`, `csv` or `avro`.",
+    description="Format that serializes the non-key columns of a row into one Redis string, such "
+    "as `json`, `csv` or `avro`.",
 )
 KEY_PREFIX: ConfigOption[str] = ConfigOption(
     "key-prefix",
@@ -79,8 +80,8 @@ SINK_RETRIES: ConfigOption[int | None] = ConfigOption(
     "sink.max-retries",
     OptionType.INTEGER,
     minimum=0,
-    description="Maximum number of retries of a pipeline after transient errors. Regardless of "
-    "this option, the sink stops retrying after 5 minutes.",
+    description="Maximum number of times that the sink retries a batch of commands after "
+    "transient errors. Regardless of this option, the sink stops retrying after 5 minutes.",
 )
 
 OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (

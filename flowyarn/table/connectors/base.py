@@ -40,10 +40,10 @@ EMIT_STRATEGY: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="on-periodic",
     choices=("on-periodic", "on-event"),
-    description="Strategy for emitting watermarks. With `on-periodic`, the source emits a "
-    "watermark at the interval `pipeline.auto-watermark-interval`. Unless that option is set, a "
-    "lightly loaded source also emits a watermark after each burst of rows. With `on-event`, it "
-    "emits a watermark after each row that advances event time.",
+    description="Strategy for emitting watermarks. `on-event` emits a watermark after each row "
+    "that advances event time. `on-periodic` emits a watermark every "
+    "`pipeline.auto-watermark-interval`. If you do not set that interval explicitly, "
+    "`on-periodic` also emits a watermark whenever the source has emitted all available rows.",
 )
 IDLE_TIMEOUT: ConfigOption[Duration | None] = ConfigOption(
     "scan.watermark.idle-timeout",

@@ -28,9 +28,10 @@ CACHE: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="NONE",
     choices=("NONE", "PARTIAL", "FULL"),
-    description="Cache of a lookup join in each subtask. `PARTIAL` caches the rows of the keys "
-    "that were looked up, and requires a maximum size or an expiration. `FULL` loads the whole "
-    "table, and requires a reload interval or time.",
+    description="Caching strategy of lookup joins. Each subtask has its own cache. `PARTIAL` "
+    "caches the rows that were looked up, and `FULL` loads the whole table. With `PARTIAL`, also "
+    "set a maximum size or an expiration (`lookup.partial-cache.*`). With `FULL`, also set a "
+    "reload schedule (`lookup.full-cache.*`).",
 )
 MAX_ROWS: ConfigOption[int | None] = ConfigOption(
     "lookup.partial-cache.max-rows",
@@ -111,8 +112,10 @@ WHOLE_TABLE_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
         CACHE,
         default="FULL",
         choices=("FULL",),
-        description="Cache of a lookup join. The table cannot be queried by key, so each subtask "
-        "loads all rows. The `lookup.full-cache.*` options replace its reload interval.",
+        description="Caching strategy of lookup joins. The table cannot be queried by key, so "
+        "each subtask loads all rows. A reload schedule that you set with the "
+        "`lookup.full-cache.*` options takes precedence over other reload intervals, such as "
+        "`lookup.join.cache.ttl`.",
     ),
     *_FULL,
     MAX_RETRIES,

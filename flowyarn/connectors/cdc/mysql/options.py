@@ -85,9 +85,9 @@ IGNORE_CASCADES: ConfigOption[bool] = ConfigOption(
     IGNORE_CASCADES_KEY,
     OptionType.BOOLEAN,
     default=False,
-    description="Whether the source accepts tables with `CASCADE` or `SET NULL` foreign keys on a "
-    "server that does not log their effects. The source then misses every change that these "
-    "foreign keys make.",
+    description="Whether to allow tables with `CASCADE` or `SET NULL` foreign keys on MariaDB and "
+    "on MySQL before 9.6. These servers do not write cascaded changes to the binlog, so the "
+    "source misses those changes. If `false`, such a table fails the job.",
 )
 USE_TLS: ConfigOption[bool] = ConfigOption(
     "jdbc.properties.useSSL",
@@ -108,8 +108,8 @@ SNAPSHOT_MODE: ConfigOption[str | None] = ConfigOption(
     "debezium.snapshot.mode",
     OptionType.ENUM,
     choices=("initial", "initial_only", "schema_only", "never"),
-    description="Debezium's name for `scan.startup.mode`. `initial_only` selects `snapshot`, "
-    "`schema_only` selects `latest-offset`, and `never` selects `earliest-offset`.",
+    description="Alternative to `scan.startup.mode` that takes Debezium's values. `initial_only` "
+    "means `snapshot`, `schema_only` means `latest-offset`, and `never` means `earliest-offset`.",
 )
 _DRIVER_PROPERTIES: Final = [
     ConfigOption[str](

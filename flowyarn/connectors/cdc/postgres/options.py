@@ -74,8 +74,8 @@ SNAPSHOT_MODE: ConfigOption[str | None] = ConfigOption(
     "debezium.snapshot.mode",
     OptionType.ENUM,
     choices=("initial", "initial_only", "never"),
-    description="Debezium's name for `scan.startup.mode`. `initial_only` selects `snapshot`, and "
-    "`never` selects `latest-offset`.",
+    description="Alternative to `scan.startup.mode` that takes Debezium's values. `initial_only` "
+    "means `snapshot`, and `never` means `latest-offset`.",
 )
 COMMIT_DELAY: ConfigOption[int] = ConfigOption(
     "scan.lsn-commit.checkpoints-num-delay",
@@ -106,7 +106,8 @@ _PUBLICATION_MODE: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="filtered",
     choices=("filtered",),
-    description="Tables of a publication that the source creates, which are the captured tables.",
+    description="Tables to include when the source creates a PostgreSQL publication. `filtered` "
+    "includes only the tables that the source reads.",
 )
 _CHANGELOG_MODE: ConfigOption[str] = ConfigOption(
     "changelog-mode",

@@ -137,12 +137,11 @@ def waiting_lines(job: Mapping[str, Any]) -> list[str]:
     """Describe the slots that a job waits for and the start of the wait, if it is waiting."""
     if not job.get("waiting"):
         return []
-    since_ms = job["waiting-since"]
-    age = _rounded(job["start-time"] + job["duration"] - since_ms)
-    return [
-        f"waiting for: {job['waiting']}",
-        f"waiting since: {format_timestamp(since_ms)} ({age})",
-    ]
+    lines = [f"waiting for: {job['waiting']}"]
+    if (since_ms := job.get("waiting-since")) is not None:  # a cluster of 0.1.0 omits the field
+        age = _rounded(job["start-time"] + job["duration"] - since_ms)
+        lines.append(f"waiting since: {format_timestamp(since_ms)} ({age})")
+    return lines
 
 
 def activity_summary(job: Mapping[str, Any]) -> str:

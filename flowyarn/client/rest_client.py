@@ -32,6 +32,7 @@ from flowyarn.errors import (
 )
 from flowyarn.system.addresses import is_loopback
 from flowyarn.system.http import HttpClient, InvalidResponseError, encode_files
+from flowyarn.version import __version__
 
 T = TypeVar("T")
 
@@ -230,13 +231,31 @@ class RestClient:
             The job's path, "/jobs/<id>".
 
         Raises:
-            FlowyarnError: If the JobManager is unreachable or rejects the job.
+            FlowyarnError: If the JobManager is unreachable, has another version or rejects the job.
         """
+        self.check_version()
         parts = {"jobgraph": job_graph}
         parts.update((f"blob-{digest}", data) for digest, data in blobs.items())
         body, content_type = encode_files(parts)
         response = self._send("POST", "/jobs", body, {"Content-Type": content_type}).json()
         return str(response["jobUrl"])
+
+    def check_version(self) -> None:
+        """Check that the cluster can run this client's jobs, which are pickles of internal classes.
+
+        Raises:
+            ClusterError: If the cluster runs another version of flowyarn.
+        """
+        if not self._first_verified(lambda route: route.authenticated):
+            return  # this server never receives a job
+        version = self.get("/config")["flink-version"]
+        if version != __version__:
+            raise ClusterError(
+                f"the cluster runs flowyarn {version}, but this client has {__version__}",
+                detail=f"cluster address: {self.url}",
+                hint=f"submit with flowyarn {version}, or start a new cluster; to move a job "
+                "there, use `flow stop` and then `flow run -s SAVEPOINT`",
+            )
 
     # ----------------------------------------------------------------------------------- transport
 

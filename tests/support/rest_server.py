@@ -15,6 +15,7 @@ from socket import AF_UNIX
 from typing import Any
 
 from flowyarn.system.run_directory import socket_path
+from flowyarn.version import __version__
 
 
 class FakeCluster:
@@ -26,6 +27,7 @@ class FakeCluster:
 
     def __init__(self) -> None:
         self.answers: dict[tuple[str, str], Any] = {}
+        self.answers["GET", "/v1/config"] = 200, {"flink-version": __version__}
         self.requests: list[tuple[str, str, dict[str, str], bytes]] = []
         cluster = self
 

@@ -29,7 +29,7 @@ def hello(nonce: bytes, proof: bytes = b"") -> pb.Hello:
 
 
 def check_compatible(peer: pb.Hello, own_name: str, peer_name: str) -> None:
-    """Check that a peer uses the same protocol version and Python minor version.
+    """Check that a peer uses the same protocol, flowyarn version and Python minor version.
 
     Raises:
         ClusterError: If a version differs. The message includes both versions.
@@ -39,6 +39,11 @@ def check_compatible(peer: pb.Hello, own_name: str, peer_name: str) -> None:
             f"{peer_name} speaks protocol {peer.protocol or '(none)'}, "
             f"{own_name} speaks {PROTOCOL_VERSION}",
             detail=f"flowyarn: {peer_name} {peer.version or '?'}, {own_name} {__version__}",
+            hint="install the same version of flowyarn on both sides",
+        )
+    if peer.version != __version__:  # jobs and records are pickles of internal classes
+        raise ClusterError(
+            f"{peer_name} runs flowyarn {peer.version}, {own_name} runs {__version__}",
             hint="install the same version of flowyarn on both sides",
         )
     if peer.python != PYTHON_VERSION:

@@ -99,6 +99,7 @@ class Upgrades:
                 raised if the new job does not become ready, after the old version is resubmitted
                 under a new job ID.
         """
+        self._rest.check_version()  # before the stop, because a rollback would be rejected too
         old = self._submission(old_id)
         on_interrupt = partial(
             self._report, f"{name}: waiting for the job to stop; it will then be restarted"

@@ -21,6 +21,13 @@ def test_protocol_mismatch_error_includes_both_versions() -> None:
     assert "0.0.9" in text
 
 
+def test_other_release_with_the_same_protocol_is_rejected() -> None:
+    peer = versions.hello(b"n")
+    peer.version = "0.1.0"
+    with pytest.raises(ClusterError, match="the TaskManager runs flowyarn 0.1.0"):
+        versions.check_compatible(peer, "the JobManager", "the TaskManager")
+
+
 def test_python_mismatch_error_includes_both_versions() -> None:
     peer = versions.hello(b"n")
     peer.python = "2.7"

@@ -108,6 +108,9 @@ def test_flow_list_and_flow_info_show_missing_slots_and_the_start_of_the_wait(cl
         lines = capsys.readouterr().out.splitlines()
         assert "    waiting for: asked for 2 slots, 0 free" in lines
         assert f"    waiting since: {at(10_000)} (12 min)" in lines
+    del waiting["waiting-since"]  # as on a cluster of version 0.1.0
+    assert flow(["info", A, "-m", cluster.address]) == 0
+    assert "waiting for: asked for 2 slots" in capsys.readouterr().out
 
 
 def test_flow_info_shows_the_status_of_a_job(cluster, capsys):

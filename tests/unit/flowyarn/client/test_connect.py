@@ -16,6 +16,7 @@ from ports import free_port
 
 from flowyarn.client.connect import connect
 from flowyarn.errors import AuthenticationError, ClusterUnreachableError
+from flowyarn.version import __version__
 from flowyarn_engine.rpc.auth import rest_token
 from flowyarn_engine.rpc.certificates import issue_certificates, load_identity
 from flowyarn_engine.rpc.grpc_link import ControlServer
@@ -75,7 +76,7 @@ class Https:
                 self.rfile.read(int(self.headers.get("Content-Length", 0)))
                 self.send_response(200)
                 self.end_headers()
-                self.wfile.write(b'{"jobUrl": ""}')
+                self.wfile.write(json.dumps({"jobUrl": "", "flink-version": __version__}).encode())
 
             do_POST = do_GET
 
@@ -158,7 +159,7 @@ def test_rpc_server_cannot_redirect_client_to_another_host(directory, monkeypatc
     with Https(*believed_by_all("localhost", directory, monkeypatch)) as elsewhere:
         url = elsewhere.address.replace("127.0.0.1", "localhost")
         connect({"rest.address": url}).submit(b"program", {})  # the intended recipient
-        assert len(elsewhere.tokens) == 1
+        assert len(elsewhere.tokens) == 2  # the version check and the job
 
         async def mislead():
             rpc = ControlServer(
@@ -176,7 +177,7 @@ def test_rpc_server_cannot_redirect_client_to_another_host(directory, monkeypatc
                 await rpc.stop(0.1)
 
         asyncio.run(mislead())
-        assert len(elsewhere.tokens) == 1
+        assert len(elsewhere.tokens) == 2
 
 
 def test_closed_port_raises_cluster_unreachable(secret):

@@ -54,7 +54,7 @@ def test_job_is_submitted_as_multipart(cluster):
     client = RestClient(cluster.address, socket_path=cluster.socket_path)
     request_parts = client.submit(b"graph\r\n--x", {digest: b"\x00blob"})
     assert request_parts == "/jobs/abc"
-    _, _, headers, body = cluster.requests[0]
+    _, _, headers, body = cluster.requests[-1]
     boundary = headers["Content-Type"].split("boundary=")[1].encode()
     parts = body.split(b"--" + boundary)[1:-1]
     request_parts = {
@@ -62,6 +62,13 @@ def test_job_is_submitted_as_multipart(cluster):
         for head, data in (part.split(b"\r\n\r\n", 1) for part in parts)
     }
     assert request_parts == {"jobgraph": b"graph\r\n--x", f"blob-{digest}": b"\x00blob"}
+
+
+def test_job_is_not_sent_to_cluster_of_another_version(cluster):
+    cluster.answers["GET", "/v1/config"] = 200, {"flink-version": "0.1.0"}
+    with pytest.raises(ClusterError, match="the cluster runs flowyarn 0.1.0, but this client"):
+        RestClient(cluster.address, socket_path=cluster.socket_path).submit(b"", {})
+    assert [method for method, *_ in cluster.requests] == ["GET"]
 
 
 def test_program_is_not_sent_to_unauthenticated_server(cluster):

@@ -79,7 +79,7 @@ def test_remote_executor_uploads_the_job_graph_and_notifies_the_job_listener(ser
         f"JobManager Web Interface: {web}",
         f"Output: flow logs -m {web} {JOB}",
     ]
-    ((_, _, headers, body),) = server.requests
+    _, (_, _, headers, body) = server.requests
     boundary = headers["Content-Type"].split("boundary=")[1].encode()
     graph = pb.JobGraph.FromString(body.split(b"\r\n\r\n", 1)[1].split(b"\r\n--" + boundary)[0])
     assert (graph.name, len(graph.vertices), graph.format_version) == ("job", 1, 1)

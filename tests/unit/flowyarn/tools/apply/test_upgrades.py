@@ -7,6 +7,7 @@ import json
 import signal
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -32,6 +33,8 @@ class Cluster:
         self.submitted: list[JobGraph] = []
         self.states: dict[str, str] = {}
         self.checkpoints_begun = 0
+
+    def check_version(self) -> None: ...
 
     def submit(self, graph: bytes, blobs: dict[str, bytes]) -> None:
         self.submitted.append(JobGraph.FromString(graph))
@@ -96,6 +99,14 @@ def test_starting_a_job_times_out_if_no_checkpoint_completes(
     with pytest.raises(ClusterError, match="did not become ready within 20 s"):
         upgrades_of(cluster).start("job", submission(), None)
     assert 1 < cluster.checkpoints_begun < 10
+
+
+def test_upgrade_does_not_stop_job_on_cluster_of_another_version() -> None:
+    cluster = mock.Mock()
+    cluster.check_version.side_effect = ClusterError("another version")
+    with pytest.raises(ClusterError, match="another version"):
+        upgrades_of(cluster).upgrade("job", submission(), "0" * 32)
+    assert cluster.mock_calls == [mock.call.check_version()]
 
 
 def test_interrupted_upgrade_rolls_back_to_old_version(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
+import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
@@ -11,6 +13,14 @@ from flowyarn.errors import ClusterError
 
 #: Connectors store absolute paths. This one is valid in every working directory.
 HERE = "/proc/self/cwd"
+
+
+def releases(root: Path) -> list[Any]:
+    """Return each release's directory as a test parameter. CI runs only the oldest release."""
+    return [
+        pytest.param(path, id=path.name, marks=[pytest.mark.extended] if index else [])
+        for index, path in enumerate(sorted(root.glob("*")))
+    ]
 
 
 def stop_with_savepoint(client: Any, directory: str) -> str:

@@ -39,7 +39,7 @@ from database_server import DatabaseServer
 from deadline import DEADLINE_S
 from iceberg import catalog_in, new_catalog
 from kafka_server import KafkaServer
-from old_savepoints import HERE, stop_with_savepoint
+from old_savepoints import HERE, releases, stop_with_savepoint
 from processes import await_condition
 
 from flowyarn.common import Configuration, Types
@@ -61,7 +61,7 @@ from flowyarn.table import DataTypes, StreamTableEnvironment
 from flowyarn.table.udf import udf
 
 ROOT = Path(__file__).resolve().parents[2] / "connector_savepoints"
-RELEASES = sorted(path.name for path in ROOT.glob("*"))
+RELEASES = [pytest.param(release.id, marks=release.marks) for release in releases(ROOT)]
 #: The external system has `FIRST` numbers at the savepoint, and `NUMBERS` at the restore.
 FIRST, NUMBERS = 21, 30
 #: Longer than any job here, so that the only commits are those of a savepoint and of a restore.

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from old_savepoints import HERE, stop_with_savepoint
+from old_savepoints import HERE, releases, stop_with_savepoint
 from processes import await_condition
 
 from flowyarn.common import Configuration
@@ -204,7 +204,7 @@ def save(queries: Mapping[str, str], options: dict[str, str] | None = None) -> d
     return {"execution.state-recovery.path": str(Path("savepoint").resolve())}
 
 
-@pytest.fixture(params=sorted(STORED.glob("*")), ids=lambda path: path.name)
+@pytest.fixture(params=releases(STORED))
 def stored(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.chdir(tmp_path)
     shutil.unpack_archive(request.param / "filters.zip")

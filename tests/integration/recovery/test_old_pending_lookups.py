@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from old_savepoints import HERE, stop_with_savepoint
+from old_savepoints import HERE, releases, stop_with_savepoint
 from processes import await_condition
 
 from flowyarn.table import TableEnvironment, TableResult
@@ -76,7 +76,7 @@ def output(name: str) -> list[dict[str, Any]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("stored", sorted(STORED.glob("*")), ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", releases(STORED))
 def test_restored_lookup_join_emits_its_pending_rows(
     stored: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,6 +20,7 @@ from typing import Any
 
 import pytest
 from deadline import DEADLINE_S
+from old_savepoints import releases
 
 from flowyarn.common import Configuration, Types
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
@@ -99,7 +100,7 @@ class Change:
 
 
 @pytest.mark.parametrize("parallelism", [1, 3])
-@pytest.mark.parametrize("path", sorted(SAVEPOINTS.iterdir()), ids=lambda path: path.name)
+@pytest.mark.parametrize("path", releases(SAVEPOINTS))
 def test_sql_queries_restore_from_old_savepoint(path: Path, parallelism: int) -> None:
     options = Configuration().set_string("execution.state-recovery.path", str(path))
     env = StreamExecutionEnvironment.get_execution_environment(options)

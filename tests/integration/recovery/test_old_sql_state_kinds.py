@@ -26,7 +26,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet
 import pytest
-from old_savepoints import HERE, stop_with_savepoint
+from old_savepoints import HERE, releases, stop_with_savepoint
 from processes import await_condition
 
 from flowyarn.common import Configuration, Row, Types
@@ -311,7 +311,7 @@ def results() -> dict[str, dict[str, int]]:
     ("backend", "parallelism"),
     [("hashmap", 1), pytest.param("rocksdb", 3, marks=pytest.mark.extended)],
 )
-@pytest.mark.parametrize("stored", sorted(STORED.glob("*")), ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", releases(STORED))
 def test_restored_queries_keep_all_state_and_complete_the_stored_output(
     stored: Path, backend: str, parallelism: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from old_savepoints import HERE, stop_with_savepoint
+from old_savepoints import HERE, releases, stop_with_savepoint
 from processes import await_condition
 
 from flowyarn.cep import CEP, Pattern
@@ -51,7 +51,7 @@ from flowyarn.datastream.window import (
 )
 from flowyarn.state import SavepointReader
 
-STORED = sorted((Path(__file__).parents[2] / "state_savepoints").glob("*"))
+STORED = Path(__file__).resolve().parents[2] / "state_savepoints"
 NUMBERS, KEYS = 120, 3
 YEAR_2200_MS = 7_258_118_400_000
 SQUARES = MapStateDescriptor("squares", Types.LONG(), Types.LONG())
@@ -181,7 +181,7 @@ def output() -> Counter[str]:
     ("backend", "parallelism"),
     [("hashmap", 1), ("rocksdb", 1), pytest.param("hashmap", 3, marks=pytest.mark.extended)],
 )
-@pytest.mark.parametrize("stored", STORED, ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", releases(STORED))
 def test_restored_job_completes_the_stored_output(
     stored: Path, backend: str, parallelism: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -196,7 +196,7 @@ def test_restored_job_completes_the_stored_output(
     assert output() == expected
 
 
-@pytest.mark.parametrize("stored", STORED, ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", releases(STORED))
 def test_stored_processing_time_timers_are_readable(stored: Path) -> None:
     savepoint = SavepointReader.read(str(stored / "savepoint"))
     timers = savepoint.state("keyed", "_timers/processing-time").to_table()
@@ -214,4 +214,4 @@ def make(target: Path) -> None:
 
 
 if __name__ == "__main__":
-    make(Path(__file__).resolve().parents[2] / "state_savepoints" / sys.argv[1])
+    make(STORED / sys.argv[1])

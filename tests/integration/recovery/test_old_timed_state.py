@@ -17,6 +17,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from old_savepoints import releases
 
 from flowyarn_engine.entrypoint.savepoint_content import preview_restore
 from tests.integration.recovery.test_old_filter_state import (
@@ -67,7 +68,7 @@ QUERIES = {
 @pytest.mark.parametrize(
     "backend", ["rocksdb", pytest.param("hashmap", marks=pytest.mark.extended)]
 )
-@pytest.mark.parametrize("stored", sorted(STORED.glob("*")), ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", releases(STORED))
 def test_restored_queries_keep_all_state_and_complete_the_stored_output(
     stored: Path, backend: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -21,7 +21,7 @@ After an error or a timeout, the outcome is unknown because the request may stil
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from flowyarn.errors import ClusterError
@@ -169,6 +169,19 @@ class CheckpointStore:
         self._delete(f"{CHECKPOINT}{checkpoint}" for checkpoint in old)
         complete = {checkpoint.checkpoint_id for checkpoint in stored if checkpoint.complete}
         self._delete_unneeded(complete.difference(old))
+
+    def remove_aborted(self, stored: Sequence[StoredCheckpoint]) -> None:
+        """Delete aborted checkpoints before a restart, because a failing job may never `sweep`.
+
+        The newest directory stays, because it reserves the highest checkpoint ID.
+
+        Args:
+            stored: The result of `stored` after `take_over`.
+        """
+        aborted = [entry.checkpoint_id for entry in stored[:-1] if not entry.complete]
+        if aborted:
+            self._delete(f"{CHECKPOINT}{checkpoint_id}" for checkpoint_id in aborted)
+            self._delete_unneeded(entry.checkpoint_id for entry in stored if entry.complete)
 
     def _delete_unneeded(self, retained_ids: Iterable[int]) -> None:
         """Delete the shared files that no retained checkpoint refers to.

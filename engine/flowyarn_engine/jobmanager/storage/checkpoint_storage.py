@@ -197,7 +197,10 @@ class JobStorage:
         if self._store is not None:
             self._store.take_over()
             newest = self._newest(self._store)
-            first_id = next_id(self._store.stored())
+            stored = self._store.stored()
+            first_id = next_id(stored)
+            with self._tolerated("removing aborted checkpoints"):
+                self._store.remove_aborted(stored)
             if newest is not None:
                 return StorageOpened(action.run, newest, first_id)
         if not settings.savepoint:

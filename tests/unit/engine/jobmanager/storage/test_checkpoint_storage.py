@@ -94,6 +94,21 @@ def test_job_resumes_from_its_latest_completed_checkpoint(
     assert opened.next_id == 4, "ID 3 is taken by an incomplete checkpoint"
 
 
+def test_aborted_checkpoints_do_not_accumulate_in_a_restart_loop(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage, directory = open_storage(), tmp_path / "all" / "job"
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(1)
+    for number in range(2, 6):
+        storage.ask(MakeDirectory(number, None))
+        (directory / "shared" / f"upload-{number}").touch()
+        opened = storage.ask(OpenStorage(number, first=False))
+        assert isinstance(opened, StorageOpened) and opened.next_id == number + 1
+    assert sorted(path.name for path in directory.glob("chk-*")) == ["chk-1", "chk-5"]
+    assert not list(directory.glob("shared/*"))
+
+
 def test_checkpoints_are_deleted_when_subsumed_or_when_the_storage_is_closed(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:

@@ -14,7 +14,7 @@ import re
 import stat
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, BinaryIO, Final, cast
@@ -29,6 +29,8 @@ HIDDEN_PREFIXES: Final = (".", "_")
 
 #: The buffer size in bytes for copying files.
 _COPIED_BYTES: Final = 1 << 20
+#: The maximum number of attempts to create a local file whose directory is removed concurrently.
+_CREATE_TRIES: Final = 5
 #: The timeout in seconds for HDFS lease recovery, which usually takes about a second.
 _RECOVERY_S_MAX: Final = 60.0
 
@@ -294,12 +296,20 @@ def create(path: str) -> BinaryIO:
     """Create or truncate a file and open it for writing, creating parent directories as needed."""
     with writing(path):
         if is_local(path):
-            local = local_path(path)
-            os.makedirs(os.path.dirname(local) or ".", exist_ok=True)
-            return open(local, "wb", buffering=0)
+            # `remove_if_empty` can delete a new directory before the file exists. HDFS needs no
+            # retry, because its NameNode creates missing directories atomically with the file.
+            for _ in range(_CREATE_TRIES - 1):
+                with suppress(FileNotFoundError, FileExistsError):
+                    return _create_local(local_path(path))
+            return _create_local(local_path(path))
         filesystem, inner = _filesystem(path)
         filesystem.makedirs(inner.rpartition("/")[0], exist_ok=True)
         return cast(BinaryIO, filesystem.open(inner, "wb"))
+
+
+def _create_local(path: str) -> BinaryIO:
+    os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
+    return open(path, "wb", buffering=0)
 
 
 def create_with_mode(path: str, data: bytes, mode: int) -> None:
@@ -561,6 +571,21 @@ def is_device(path: str) -> bool:
         return False
     local = local_path(path)
     return os.path.exists(local) and not (os.path.isfile(local) or os.path.isdir(local))
+
+
+def remove_if_empty(directory: str) -> None:
+    """Try to delete an empty directory, and ignore failures. Object stores have no directories.
+
+    The file system rejects the deletion if the directory has an entry, so a file that is created
+    concurrently is never lost.
+    """
+    with suppress(OSError, FlowyarnError):
+        if is_local(directory):
+            os.rmdir(local_path(directory))
+        # HDFS would also delete a file at this path. The listing of a file contains that file.
+        elif _is_hdfs(directory) and not names(directory):
+            filesystem, inner = _filesystem(directory)
+            filesystem.rmdir(inner)
 
 
 def remove(path: str) -> None:

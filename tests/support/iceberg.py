@@ -63,11 +63,13 @@ def new_table(catalog: CatalogLoader, **properties: str) -> TableLoader:
     return TableLoader.from_catalog(catalog, "sales.orders")
 
 
-def data_file(loader: TableLoader, sink_id: str, checkpoint_id: int) -> DataFile:
+def data_file(
+    loader: TableLoader, sink_id: str, checkpoint_id: int, attempt_id: str = "0"
+) -> DataFile:
     """Write a data file with one row whose `id` is the checkpoint ID."""
     context: Any = SimpleNamespace(
         sink_id=sink_id,
-        attempt_id="0",
+        attempt_id=attempt_id,
         subtask_index=0,
         input_type=TYPE,
         checkpointed=True,

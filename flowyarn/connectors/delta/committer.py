@@ -18,7 +18,13 @@ from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.compaction import compact
 from flowyarn.connectors.delta.upserts import merge
 from flowyarn.connectors.lake.compaction import BackgroundCompaction
-from flowyarn.connectors.lake.files import DataFile, Replacement, commits_of, not_committed
+from flowyarn.connectors.lake.files import (
+    DataFile,
+    Replacement,
+    commits_of,
+    not_committed,
+    remove_empty_directories,
+)
 from flowyarn.errors import InputError, OutputError, OutputTargetError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import Committer
@@ -49,6 +55,8 @@ class DeltaCommitter(Committer):
         self._table = table
         self._compaction = BackgroundCompaction(f"the Delta table {path}", self._compact)
         self._has_upserts = False
+        #: The sink IDs and directories of the staged upsert files that were deleted.
+        self._staging: set[tuple[str, str]] = set()
 
     def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
         """Commit the files, and return the files to retry after a conflict with another writer.
@@ -74,6 +82,8 @@ class DeltaCommitter(Committer):
 
     def close(self) -> None:
         self._compaction.cancel()
+        for sink_id, directory in self._staging:
+            remove_empty_directories(self._path, sink_id, [directory])
 
     def _compact(self, min_files: int) -> None:
         # MERGE and OPTIMIZE replace the same files, so running both would discard the work of one.
@@ -118,6 +128,7 @@ class DeltaCommitter(Committer):
             return False
         for file in committables if are_changes else ():
             fs.remove(file.path)
+            self._staging.add((sink_id, file.path.rpartition("/")[0]))
         return True
 
     def _last_committed_id(self, sink_id: str) -> int:

@@ -50,6 +50,7 @@ from pyiceberg.typedef import Record, TableVersion
 from pyiceberg.types import IntegerType, ListType, NestedField, StructType
 from pyiceberg.utils.properties import property_as_bool, property_as_int
 
+from flowyarn.connectors.iceberg.ownership import Owner, committing_as
 from flowyarn.connectors.lake.files import DataFile, Replacement
 from flowyarn.errors import OutputTargetError
 from flowyarn.system.clock import SystemClock
@@ -127,6 +128,15 @@ class _Append(_FastAppendFiles):
     checkpoint_id: int
     replacements: Sequence[Replacement] = ()
     _removed: Sequence[IcebergFile] = ()
+
+    def renew_commit_uuid(self) -> None:
+        """Choose the names of the next attempt's manifests. See `ownership.py`."""
+        owner = Owner(self._transaction.table_metadata.table_uuid, self.sink_id)
+        self.commit_uuid = owner.new_uuid(self.checkpoint_id)
+
+    def _refresh_for_retry(self) -> None:
+        super()._refresh_for_retry()
+        self.renew_commit_uuid()
 
     def _validate_concurrency(self) -> None:
         """Before retrying after a conflict, check that this checkpoint is not already committed."""
@@ -341,6 +351,7 @@ def append(
     )
     producer.sink_id, producer.checkpoint_id = sink_id, checkpoint_id
     producer.replacements = replacements
+    producer.renew_commit_uuid()
     for file in files:
         if not isinstance(file, Replacement):
             producer.append_data_file(_to_iceberg_file(file))
@@ -350,7 +361,8 @@ def append(
     if idle:
         transaction.remove_properties(*idle)
     transaction.set_properties({key: f"{checkpoint_id} {SystemClock().now_ms() // 1000}"})
-    transaction.commit_transaction()
+    with committing_as(sink_id):
+        transaction.commit_transaction()
 
 
 def with_global_deletes(table: Table, files: Sequence[DataFile], branch: str) -> list[DataFile]:

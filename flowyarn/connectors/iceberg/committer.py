@@ -8,6 +8,7 @@ from typing import Final
 
 from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
 from flowyarn.connectors.iceberg.options import MAIN
+from flowyarn.connectors.iceberg.ownership import committing_as
 from flowyarn.connectors.lake.compaction import BackgroundCompaction
 from flowyarn.connectors.lake.files import DataFile, commits_of, not_committed
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError, OutputError
@@ -39,11 +40,15 @@ class IcebergCommitter(Committer):
         self._loader = loader
         self._table = loader.load()
         self._commits_to_expiry = 1
+        #: The sink of the latest commit, which owns the metadata files of expiry and compaction.
+        self._sink_id = ""
         self._properties = properties or {}
         self._compaction = BackgroundCompaction(str(loader), self._compact)
 
     def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
         """Commit the pending files together, and return any that must be retried later."""
+        if committables:
+            self._sink_id = committables[-1].sink_id
         with self._compaction.commit_lock:
             remaining = self._commit_and_expire(committables)
         if not remaining:
@@ -60,7 +65,8 @@ class IcebergCommitter(Committer):
         from flowyarn.connectors.iceberg.compaction import can_compact, compact
 
         if can_compact(self._table, self._branch):
-            compact(self._loader, self._branch, self._properties, min_files, self._compaction)
+            with committing_as(self._sink_id):
+                compact(self._loader, self._branch, self._properties, min_files, self._compaction)
 
     def _commit_and_expire(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
         try:
@@ -90,9 +96,12 @@ class IcebergCommitter(Committer):
         from flowyarn.connectors.iceberg.expiry import EXPIRED_MAX, Retention, expire
 
         try:
-            with translate_errors(f"expiring snapshots of {self._loader}", OutputError):
+            with (
+                translate_errors(f"expiring snapshots of {self._loader}", OutputError),
+                fs.s3_settings(self._loader.catalog._s3),
+            ):
                 retention = Retention.of(self._table.properties, str(self._loader))
-                count = expire(self._table, retention, SystemClock().now_ms())
+                count = expire(self._table, retention, SystemClock().now_ms(), self._sink_id)
         except FlowyarnError as error:
             logger.warning("Cannot expire snapshots table=%s %s", self._loader, error)
             return not isinstance(error.__cause__, CommitFailedException)

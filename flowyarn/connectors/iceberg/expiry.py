@@ -13,12 +13,15 @@ This module requires pyiceberg, so it is imported lazily.
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any, Final, Literal
 
+import msgspec
 from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.manifest import ManifestFile
@@ -35,9 +38,13 @@ from pyiceberg.table.update import (
 )
 
 from flowyarn.connectors.iceberg.append import LAST_COMPACTION, SINK_ID
+from flowyarn.connectors.iceberg.files import data_directory
 from flowyarn.connectors.iceberg.options import EXPIRE_SNAPSHOTS
+from flowyarn.connectors.iceberg.ownership import Owner, committing_as
 from flowyarn.connectors.iceberg.scan import ancestors
+from flowyarn.connectors.lake.files import remove_empty_directories
 from flowyarn.errors import ConfigurationError
+from flowyarn.io import filesystems as fs
 
 #: The maximum number of snapshots to expire in one run. The limit keeps runs short, because the
 #: next checkpoint's commit has to wait for them.
@@ -101,17 +108,18 @@ class Retention:
         )
 
 
-def expire(table: Table, retention: Retention, now_ms: int) -> int:
+def expire(table: Table, retention: Retention, now_ms: int, sink_id: str = "") -> int:
     """Expire old snapshots and return the number that expired.
 
-    Files are deleted after the commit. If the process crashes in between, they remain as orphan
-    files.
+    Files are deleted after the commit. Until then, a journal file lists the expired snapshots, so
+    that the sink `sink_id` can resume the deletion after a crash.
 
     Raises:
         CommitFailedException: If a branch or tag changed concurrently. No snapshot is expired.
     """
     if not retention.is_enabled:
         return 0
+    resume_expiry(table, sink_id)
     metadata = table.metadata
     snapshots = {snapshot.snapshot_id: snapshot for snapshot in metadata.snapshots}
     refs = {
@@ -140,10 +148,67 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
     removals = [
         RemoveSnapshotsUpdate.model_validate({"snapshot-ids": snapshot}) for snapshot in parts
     ]
-    table._do_commit((*dropped, *removals), _unchanged(table))
-    for path in _unused_files(table, expired):
-        table.io.delete(path)
+    journal = _journal_path(table, sink_id)
+    lists = {snapshot.snapshot_id: snapshot.manifest_list for snapshot in expired}
+    with fs.recreate(journal) as file, fs.writing(journal):
+        fs.write_all(file, json.dumps(lists).encode())
+    try:
+        with committing_as(sink_id):
+            table._do_commit((*dropped, *removals), _unchanged(table))
+    except CommitFailedException:
+        fs.remove(journal)
+        raise
+    _delete_files(table, expired, sink_id)
+    fs.remove(journal)
     return len(expired)
+
+
+def resume_expiry(table: Table, sink_id: str) -> None:
+    """Delete the remaining files of a sink's interrupted expiry, if there was one."""
+    journal = _journal_path(table, sink_id)
+    if not fs.exists(journal):
+        return
+    try:
+        lists: dict[int, str] = {}
+        # If the journal is incomplete, its commit was not sent.
+        with fs.open_input(journal) as file, fs.reading(journal), suppress(msgspec.DecodeError):
+            lists = msgspec.json.decode(file.read(), type=dict[int, str])
+        # In metadata that is older than the journal, new snapshots would appear to have expired.
+        retained_ids = {snapshot.snapshot_id for snapshot in table.refresh().snapshots()}
+        expired = [
+            Snapshot.model_validate({"snapshot-id": snapshot_id, "manifest-list": path})
+            for snapshot_id, path in lists.items()
+            if snapshot_id not in retained_ids
+        ]
+        if expired and shows_all_references(table):
+            _delete_files(table, expired, sink_id)
+    finally:
+        fs.remove(journal)  # a file that can never be deleted must not block later runs
+
+
+def shows_all_references(table: Table) -> bool:
+    """Return whether a file is unused if no snapshot of the loaded table references it."""
+    # A table without garbage collection may share files, and a REST catalog can omit snapshots.
+    return (
+        table.properties.get("gc.enabled", "true").lower() == "true"
+        and table.catalog.properties.get("snapshot-loading-mode", "all") == "all"
+    )
+
+
+def _journal_path(table: Table, sink_id: str) -> str:
+    tag = Owner(table.metadata.table_uuid, sink_id).tag
+    return table.location_provider().new_metadata_location(f"flowyarn-expiry-{tag}.json")
+
+
+def _delete_files(table: Table, expired: Sequence[Snapshot], sink_id: str) -> None:
+    """Delete each unused file before the file that lists it, so that the call can be repeated."""
+    data_paths, metadata_paths = _unused_files(table, expired)
+    for path in data_paths:
+        table.io.delete(path)
+    directories = [path.rpartition("/")[0] for path in data_paths]
+    remove_empty_directories(data_directory(table), sink_id, directories)
+    for path in metadata_paths:
+        table.io.delete(path)
 
 
 def _retained_ids(
@@ -209,10 +274,10 @@ def _unchanged(table: Table) -> tuple[Any, ...]:
     return AssertTableUUID(uuid=table.metadata.table_uuid), *ref_requirements, *no_others
 
 
-def _unused_files(table: Table, expired: Sequence[Snapshot]) -> list[str]:
+def _unused_files(table: Table, expired: Sequence[Snapshot]) -> tuple[set[str], list[str]]:
     """Return the paths of the files that only expired snapshots reference.
 
-    These are data files, Iceberg manifests and manifest lists.
+    The first result has the data files. The second has the manifests, then the manifest lists.
 
     Reading all retained snapshots to find the files in use would take minutes. Instead, this
     function relies on the fact that a snapshot either added a file or inherited it from its parent.
@@ -223,33 +288,48 @@ def _unused_files(table: Table, expired: Sequence[Snapshot]) -> list[str]:
     are therefore also read before a data file is considered unused.
     """
     retained = {item.snapshot_id: item for item in table.metadata.snapshots}
-    oldest = [item for item in retained.values() if item.parent_snapshot_id not in retained]
-    heads = [retained[ref.snapshot_id] for ref in table.metadata.refs.values()]
-    used = {item.manifest_path: item for item in _manifests(table, [*oldest, *heads])}
-    manifests = [
-        item
-        for item in _manifests(table, expired)
-        if item.manifest_path not in used and item.added_snapshot_id not in retained
-    ]
-    files = {
-        entry.data_file.file_path
-        for item in manifests
-        for entry in item.fetch_manifest_entry(table.io)
-        if entry.snapshot_id not in retained
-    }
-    external_snapshots = [
-        item
-        for item in retained.values()
-        if item.summary is None or not (item.summary[SINK_ID] or item.summary[LAST_COMPACTION])
-    ]
-    for item in chain(used.values(), _manifests(table, external_snapshots)):
+    used = {item.manifest_path: item for item in _manifests(table, boundary_snapshots(table))}
+    # An interrupted run may already have deleted some manifests and manifest lists.
+    manifests: dict[str, ManifestFile] = {}
+    for snapshot in expired:
+        with suppress(FileNotFoundError):
+            manifests |= {
+                item.manifest_path: item
+                for item in snapshot.manifests(table.io)
+                if item.manifest_path not in used and item.added_snapshot_id not in retained
+            }
+    files: set[str] = set()
+    for item in manifests.values():
+        with suppress(FileNotFoundError):
+            files |= {
+                entry.data_file.file_path
+                for entry in item.fetch_manifest_entry(table.io)
+                if entry.snapshot_id not in retained
+            }
+    for item in chain(used.values(), _manifests(table, external_snapshots(table))):
         if not files:
             break
         files -= {entry.data_file.file_path for entry in item.fetch_manifest_entry(table.io)}
     lists = {item.manifest_list for item in expired} - {
         item.manifest_list for item in retained.values()
     }
-    return [*files, *[item.manifest_path for item in manifests], *lists]
+    return files, [*manifests, *lists]
+
+
+def boundary_snapshots(table: Table) -> list[Snapshot]:
+    """Return the snapshots that have no retained parent, or that a branch or tag points to."""
+    retained = {item.snapshot_id: item for item in table.metadata.snapshots}
+    oldest = [item for item in retained.values() if item.parent_snapshot_id not in retained]
+    return [*oldest, *[retained[ref.snapshot_id] for ref in table.metadata.refs.values()]]
+
+
+def external_snapshots(table: Table) -> list[Snapshot]:
+    """Return the snapshots of other engines, which may have added an old file again."""
+    return [
+        item
+        for item in table.metadata.snapshots
+        if item.summary is None or not (item.summary[SINK_ID] or item.summary[LAST_COMPACTION])
+    ]
 
 
 def _manifests(table: Table, snapshots: Iterable[Snapshot]) -> Iterator[ManifestFile]:

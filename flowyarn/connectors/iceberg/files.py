@@ -10,9 +10,15 @@ from collections.abc import Mapping
 from typing import Any, cast
 
 from pyiceberg.io import FileIO, InputFile, OutputFile
+from pyiceberg.table import Table
 
 from flowyarn.errors import FlowyarnError
 from flowyarn.io import filesystems as fs
+
+
+def data_directory(table: Table) -> str:
+    """Return the directory for the table's data files."""
+    return table.properties.get("write.data.path") or fs.join(table.location(), "data")
 
 
 class _File(InputFile, OutputFile):

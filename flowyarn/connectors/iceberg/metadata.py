@@ -26,6 +26,7 @@ from pyiceberg.table.update import (
     _update_table_metadata_log,
 )
 
+from flowyarn.connectors.iceberg.ownership import metadata_file_name
 from flowyarn.connectors.iceberg.untrusted_metadata import (
     GuardedCatalog,
     GuardedTable,
@@ -65,7 +66,8 @@ class MetadataFiles(GuardedCatalog, MetastoreCatalog):
             requirement.validate(current_table.metadata)
         metadata = _updated(current_table, updates)
         version = self._parse_metadata_version(current_table.metadata_location) + 1
-        location = location_provider(metadata).new_table_metadata_file_location(version)
+        name = metadata_file_name(metadata.table_uuid, version)
+        location = location_provider(metadata).new_metadata_location(name)
         files = self._load_file_io(metadata.properties, location)
         return StagedTable(table_identifier, metadata, location, files, self)
 

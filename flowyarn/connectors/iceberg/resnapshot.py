@@ -10,7 +10,6 @@ This module requires pyiceberg, so it is imported lazily.
 from __future__ import annotations
 
 import logging
-import uuid
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -42,6 +41,7 @@ from pyiceberg.table.update import (
 
 from flowyarn.connectors.iceberg import append
 from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
+from flowyarn.connectors.iceberg.ownership import Owner, committing_as
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.connectors.lake.resnapshot import (
     by_checkpoint,
@@ -77,7 +77,10 @@ def replace_contents(
         if not is_replaced(
             str(loader), resnapshot, lambda sink_id: append.committed_id(table.metadata, sink_id)
         ):
-            with translate_errors(f"replacing the contents of {loader}", OutputError):
+            with (
+                translate_errors(f"replacing the contents of {loader}", OutputError),
+                committing_as(resnapshot.sink_ids[-1]),
+            ):
                 _commit(table, branch, resnapshot, files)
             logger.info("Replaced the table's contents with the new snapshot table=%s", loader)
     except (ClusterUnreachableError, OutputError) as error:
@@ -121,7 +124,8 @@ def _commit(table: Table, branch: str, resnapshot: Resnapshot, files: Sequence[D
         for file in group
     ]
     removed = list(_live_entries(table, parent))
-    prefix = uuid.uuid4()
+    ids, sink_id = committed_ids(resnapshot, files), resnapshot.sink_ids[-1]
+    prefix = Owner(metadata.table_uuid, sink_id).new_uuid(ids[sink_id])
     manifests = [
         *_write_manifests(table, snapshot_id, f"{prefix}-added", added, is_removal=False),
         *_write_manifests(table, snapshot_id, f"{prefix}-removed", removed, is_removal=True),
@@ -136,7 +140,6 @@ def _commit(table: Table, branch: str, resnapshot: Resnapshot, files: Sequence[D
         _compression(table),
     ) as writer:
         writer.add_manifests(manifests)
-    ids, sink_id = committed_ids(resnapshot, files), resnapshot.sink_ids[-1]
     summary = Summary(
         Operation.OVERWRITE,
         **_changes(table, added, removed),

@@ -22,6 +22,7 @@ from flowyarn.connectors.lake.upserts import UpsertWriter
 from flowyarn.connectors.lake.writer import NEW_COLUMNS_TRIES, LakeWriter, Layout
 from flowyarn.errors import (
     ConfigurationError,
+    FlowyarnError,
     OutputError,
     OutputTargetError,
 )
@@ -139,6 +140,8 @@ class IcebergSink(ReplaceableSink):
         self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
         from flowyarn.connectors.iceberg.append import committed_id, may_have_evicted_sinks
+        from flowyarn.connectors.iceberg.files import data_directory
+        from flowyarn.connectors.iceberg.orphans import remove_orphan_metadata
 
         table = self.loader.load()
         last_id = committed_id(table.metadata, sink_id)
@@ -150,6 +153,11 @@ class IcebergSink(ReplaceableSink):
         paths = {file.path for file in checkpointed}
         with fs.s3_settings(self.loader.catalog._s3):
             count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
+            try:
+                with translate_errors(f"cleaning up {self.loader}", OutputError):
+                    count += remove_orphan_metadata(table, sink_id) if last_id else 0
+            except FlowyarnError as error:  # the next cleanup finds the same files
+                logger.warning("Cannot remove orphan metadata table=%s %s", self.loader, error)
         logger.info("Removed abandoned files count=%d table=%s", count, table.name())
 
 
@@ -176,11 +184,6 @@ def _add_columns(loader: TableLoader, row_type: RowType) -> None:
                 table.refresh()
 
 
-def data_directory(table: Table) -> str:
-    """Return the directory for the table's data files."""
-    return table.properties.get("write.data.path") or fs.join(table.location(), "data")
-
-
 class IcebergLayout(Layout):
     """Describes how the sink writes the data files of an Iceberg table.
 
@@ -199,6 +202,8 @@ class IcebergLayout(Layout):
             parquet_path_to_id_mapping,
             schema_to_pyarrow,
         )
+
+        from flowyarn.connectors.iceberg.files import data_directory
 
         effective_properties = {**table.properties, **properties}
         _check_writable(table, loader, effective_properties)

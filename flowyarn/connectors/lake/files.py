@@ -9,12 +9,16 @@ Delta and Iceberg list their files in table metadata, so neither restricts file 
 attempt leaves orphan files, which are never committed. They were started at or after the last
 checkpoint committed to the table. The sink can therefore find them by their paths, without reading
 the table's file lists.
+
+A sink removes its directories when they become empty. One permanent directory would need no
+removal, but HDFS limits a directory to about a million entries by default.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Sequence
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -25,6 +29,8 @@ logger = logging.getLogger(__name__)
 
 #: Number of digits of the attempt ID used in paths (see `SinkWriterContext.attempt_id`).
 _ATTEMPT_DIGITS = 16
+_ATTEMPT_NAME = re.compile(r"\d+-(.+)")
+_FILE_NAME = re.compile(r"(\d+)-\d+\.parquet")
 
 
 @dataclass(frozen=True)
@@ -117,7 +123,7 @@ def remove_abandoned(
     pending_paths: Collection[str],
     is_later: Callable[[str], bool],
 ) -> int:
-    """Delete a sink's orphan files and return the number of files deleted.
+    """Delete a sink's orphan files and empty directories, and return the number of files.
 
     Args:
         table_directory: The parent of the sink directories.
@@ -129,11 +135,33 @@ def remove_abandoned(
     """
     directory, removed = fs.join(table_directory, sink_id), 0
     for attempt in fs.names(directory):
-        if is_later(attempt.partition("-")[2]):
+        match = _ATTEMPT_NAME.fullmatch(attempt)
+        if match is None or is_later(match[1]):
             continue
-        for name in fs.names(fs.join(directory, attempt)):
-            path = fs.join(directory, attempt, name)
-            if int(name.partition("-")[0]) >= committed_id and path not in pending_paths:
+        names, removed_before = fs.names(fs.join(directory, attempt)), removed
+        for name in names:
+            path, match = fs.join(directory, attempt, name), _FILE_NAME.fullmatch(name)
+            if match and int(match[1]) >= committed_id and path not in pending_paths:
                 fs.remove(path)
                 removed += 1
+        if removed - removed_before == len(names):
+            fs.remove_if_empty(fs.join(directory, attempt))
+    fs.remove_if_empty(directory)
     return removed
+
+
+def remove_empty_directories(
+    table_directory: str, sink_id: str, directories: Iterable[str]
+) -> None:
+    """Delete the attempt directories among `directories` that are empty and belong to a sink.
+
+    A job gets a new ID when it resumes from a savepoint. The sink's directories are therefore
+    recognized by the operator's part of the sink ID. The paths may come from untrusted metadata.
+    """
+    operator = re.escape(sink_id.rpartition("-")[2])
+    pattern = rf"({re.escape(table_directory.rstrip('/'))}/[0-9a-f]+-{operator})/\d+-[0-9a-f]+"
+    for directory in set(directories):
+        match = re.fullmatch(pattern, directory)
+        if match and fs.is_inside(directory, table_directory):
+            fs.remove_if_empty(directory)
+            fs.remove_if_empty(match[1])

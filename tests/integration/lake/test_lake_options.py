@@ -131,6 +131,7 @@ def test_delta_upsert_keeps_latest_row_per_key(seed: int, tmp_path: Path) -> Non
         input_type=FIELDS.to_type_info(),
     )
     assert not list(tmp_path.glob("*/*/*.parquet")), "change files should have been removed"
+    assert not [path for path in tmp_path.rglob("*") if path.is_dir() and not any(path.iterdir())]
 
 
 def test_delta_merge_that_changes_no_rows_can_be_committed_twice(tmp_path: Path) -> None:

@@ -1,0 +1,77 @@
+"""Removal of the metadata files that a sink's interrupted commits have left behind.
+
+A file is removed only if its name identifies the sink (see `ownership.py`), the table does not
+reference it, and its commit can no longer succeed. The last condition protects the commits of
+another JobManager that runs the same job.
+
+This module requires pyiceberg, so it is imported lazily.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain
+
+from pyiceberg.catalog import MetastoreCatalog
+from pyiceberg.table import Table, TableProperties
+from pyiceberg.utils.properties import property_as_bool
+
+from flowyarn.connectors.iceberg import expiry
+from flowyarn.connectors.iceberg.append import committed_id
+from flowyarn.connectors.iceberg.ownership import Owner, uuid_digits
+from flowyarn.io import filesystems as fs
+
+
+def remove_orphan_metadata(table: Table, sink_id: str) -> int:
+    """Delete a sink's unused manifests, manifest lists and metadata files, and return the count."""
+    expiry.resume_expiry(table, sink_id)  # needs the manifests that are deleted below
+    directory = table.location_provider().metadata_path
+    names = fs.names(directory)
+    table.refresh()  # the metadata must be newer than the listing
+    if not expiry.shows_all_references(table):
+        return 0
+    owner, last_id = (
+        Owner(table.metadata.table_uuid, sink_id),
+        committed_id(table.metadata, sink_id),
+    )
+    names = [name for name in names if owner.wrote(name, last_id)]
+    orphans = [
+        *_unused_manifests(table, [name for name in names if name.endswith(".avro")]),
+        *_unused_versions(table, [name for name in names if name.endswith(".metadata.json")]),
+    ]
+    for name in orphans:
+        table.io.delete(fs.join(directory, name))
+    return len(orphans)
+
+
+def _name(path: str) -> str:
+    return path.rpartition("/")[2]
+
+
+def _unused_manifests(table: Table, names: Sequence[str]) -> set[str]:
+    """Return the manifests and manifest lists among `names` that no snapshot references."""
+    # The manifests that a snapshot added have the UUID of its manifest list.
+    retained = {uuid_digits(_name(snapshot.manifest_list)) for snapshot in table.snapshots()}
+    unused = {name for name in names if uuid_digits(name) not in retained}
+    for snapshot in chain(expiry.boundary_snapshots(table), expiry.external_snapshots(table)):
+        if not unused:
+            break
+        unused -= {_name(manifest.manifest_path) for manifest in snapshot.manifests(table.io)}
+    return unused
+
+
+def _unused_versions(table: Table, names: Sequence[str]) -> list[str]:
+    """Return the table metadata files among `names` that lost to another commit or are outdated."""
+    version_of = MetastoreCatalog._parse_metadata_version
+    used = {_name(entry.metadata_file) for entry in table.metadata.metadata_log}
+    used.add(_name(table.metadata_location))
+    versions, current = set(map(version_of, used)), version_of(table.metadata_location)
+    key = TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED
+    deletes_old = property_as_bool(table.properties, key, False)
+    return [
+        name
+        for name in names
+        if name not in used
+        and version_of(name) <= current
+        and (deletes_old or version_of(name) in versions)
+    ]

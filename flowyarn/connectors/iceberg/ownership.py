@@ -1,0 +1,67 @@
+"""Names of Iceberg metadata files that identify the sink that wrote them.
+
+Iceberg puts a UUID into the name of each manifest, manifest list and table metadata file. A sink's
+UUIDs consist of a hash of the table and the sink, a checkpoint ID and random digits. The sink can
+therefore find the files of an interrupted commit, although successful commits record nothing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final, NamedTuple
+from uuid import UUID, uuid4
+
+#: The checkpoint ID in the names of files whose actual checkpoint ID does not fit.
+_OVERFLOW: Final = 16**10 - 1
+_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_SINK_ID: Final[ContextVar[str]] = ContextVar("sink_id", default="")
+
+
+class Owner(NamedTuple):
+    """A sink that writes to a table."""
+
+    table_uuid: UUID
+    sink_id: str
+
+    @property
+    def tag(self) -> str:
+        """The first digits of the sink's UUIDs."""
+        return hashlib.sha256(f"{self.table_uuid} {self.sink_id}".encode()).hexdigest()[:12]
+
+    def new_uuid(self, checkpoint_id: int = 0) -> UUID:
+        """Return a UUID for the files of one attempt to commit."""
+        return UUID(f"{self.tag}{min(checkpoint_id, _OVERFLOW):010x}{secrets.token_hex(5)}")
+
+    def wrote(self, name: str, last_checkpoint_id: int) -> bool:
+        """Return whether the sink wrote a file, other than for a later checkpoint."""
+        digits = uuid_digits(name)
+        limit = min(last_checkpoint_id, _OVERFLOW - 1)
+        return digits.startswith(self.tag) and int(digits[12:22], 16) <= limit
+
+
+def uuid_digits(name: str) -> str:
+    """Return the digits of the UUID in a file name, or "" if there is no UUID."""
+    match = _UUID.search(name)
+    return match[0].replace("-", "") if match else ""
+
+
+@contextmanager
+def committing_as(sink_id: str) -> Iterator[None]:
+    """Attribute the table metadata files that this thread's catalogs write to a sink."""
+    token = _SINK_ID.set(sink_id)
+    try:
+        yield
+    finally:
+        _SINK_ID.reset(token)
+
+
+def metadata_file_name(table_uuid: UUID, version: int) -> str:
+    """Return a name for a new table metadata file. See `committing_as`."""
+    sink_id = _SINK_ID.get()
+    file_uuid = Owner(table_uuid, sink_id).new_uuid() if sink_id else uuid4()
+    return f"{version:05d}-{file_uuid}.metadata.json"

@@ -1,0 +1,167 @@
+"""Tests that restarts leave nothing in an Iceberg table. Importers define `warehouse`, a URL."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, BinaryIO
+from unittest import mock
+
+import pytest
+from iceberg import catalog_in, data_file, new_table
+
+from flowyarn.connectors.iceberg import append
+from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
+from flowyarn.connectors.iceberg.compaction import compact_all
+from flowyarn.connectors.iceberg.sink import IcebergSink
+from flowyarn.io import filesystems as fs
+
+SINK = "a1-0f"
+_NO_HISTORY = {
+    "history.expire.max-snapshot-age-ms": "0",
+    "write.metadata.delete-after-commit.enabled": "true",
+    "write.metadata.previous-versions-max": "2",
+}
+
+
+class _Killed(BaseException):
+    """The simulated death of the committer's process."""
+
+
+@pytest.fixture
+def loader(warehouse: str, tmp_path: Path) -> TableLoader:
+    """A partitioned table whose snapshots expire immediately."""
+    catalog = CatalogLoader("lake", {**catalog_in(tmp_path).options, "warehouse": warehouse})
+    catalog.load().create_namespace("sales")
+    table_loader = new_table(catalog, **_NO_HISTORY)
+    table_loader.load().update_spec().add_identity("name").commit()
+    return table_loader
+
+
+def _leaves(path: str) -> set[str]:
+    """Return the files and the empty directories below a path."""
+    names = fs.names(path) if fs.is_directory(path) else []
+    return {leaf for name in names for leaf in _leaves(fs.join(path, name))} or {path}
+
+
+def _garbage(loader: TableLoader) -> set[str]:
+    """Return the unreferenced files and empty directories, and check that no file is missing."""
+    table = loader.load()
+    used = {table.metadata_location, *[log.metadata_file for log in table.metadata.metadata_log]}
+    for snapshot in table.snapshots():
+        used.add(snapshot.manifest_list)
+        for manifest in snapshot.manifests(table.io):
+            entries = manifest.fetch_manifest_entry(table.io)
+            used |= {manifest.manifest_path, *[entry.data_file.file_path for entry in entries]}
+    stored = _leaves(table.location())
+    assert stored >= used
+    return stored - used
+
+
+def _clean_up(loader: TableLoader, *pending: Any) -> None:
+    IcebergSink(loader).clean_up(SINK, pending, lambda attempt: attempt == "ff")
+
+
+@contextmanager
+def _killed_at(step: int) -> Iterator[None]:
+    """End the block at a creation or deletion of a file. Exception handlers cannot delete files."""
+    steps, create, remove = itertools.count(), fs.create, fs.remove
+
+    def creating(path: str) -> BinaryIO:
+        if next(steps) < step:
+            return create(path)
+        create(path).close()
+        raise _Killed
+
+    def removing(path: str) -> None:
+        if next(steps) >= step:
+            raise _Killed
+        remove(path)
+
+    with (
+        mock.patch.object(fs, "create", creating),
+        mock.patch.object(fs, "remove", removing),
+        suppress(_Killed),
+    ):
+        yield
+
+
+def test_cleanup_removes_only_the_directories_of_aborted_attempts(loader: TableLoader) -> None:
+    append.append(loader.load(), SINK, [data_file(loader, SINK, 1)])
+    aborted, discarded, pending, successor = [
+        data_file(loader, SINK, 2, attempt) for attempt in ("1", "2", "3", "ff")
+    ]
+    fs.remove(discarded.path)
+    foreign = [aborted.path.replace("0-1/1-0.parquet", name) for name in ("0-4/notes", "notes")]
+    for path in foreign:
+        fs.create(path).close()
+    _clean_up(loader, pending)
+    assert _garbage(loader) == {pending.path, successor.path, *foreign}
+
+
+def test_expiry_removes_the_directories_of_the_sink_that_it_empties(loader: TableLoader) -> None:
+    # The first sink ID belongs to the same job before a savepoint, and the second to another job.
+    files = [data_file(loader, sink_id, 1) for sink_id in ("a0-0f", "b0-77", SINK)]
+    assert not IcebergCommitter(loader).commit(files)
+    compact_all(loader, "main", {})
+    assert not IcebergCommitter(loader).commit([data_file(loader, SINK, 2, "1")])
+    left = {path for path in _garbage(loader) if not path.endswith("/_pending")}
+    assert left == {files[1].path.rpartition("/")[0]}
+
+
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize("first_step", [2, 0, 1])
+def test_recovery_removes_the_files_of_a_killed_commit(
+    first_step: int, loader: TableLoader
+) -> None:
+    """Kill the committer at every third file operation of a commit and the following expiry."""
+    table = loader.load()
+    append.append(table, SINK, [data_file(loader, SINK, 1)])
+    for step in itertools.count(first_step, 3):
+        table.refresh().delete()  # the expiry then has a data file to delete
+        numbers = [3 * step + offset for offset in (2, 3, 4)]
+        *earlier, last = [data_file(loader, SINK, number, str(number)) for number in numbers]
+        for file in earlier:
+            append.append(table, SINK, [file])
+        foreign, survived = table.metadata.metadata_log[0].metadata_file, False
+        with _killed_at(step):
+            survived = not IcebergCommitter(loader).commit([last])
+        assert not IcebergCommitter(loader).commit([last])
+        _clean_up(loader, last)
+        fs.remove(foreign)  # `delete` wrote this file, so the cleanup leaves it
+        assert not _garbage(loader), step
+        assert len(append.known_paths(table.refresh())) == 3
+        if survived:
+            break
+    assert step > 10
+
+
+def test_cleanup_spares_a_commit_in_progress_and_other_sinks(loader: TableLoader) -> None:
+    table, other = loader.load(), data_file(loader, "b0-77", 1)
+    with _killed_at(2):
+        append.append(loader.load(), "b0-77", [other])
+    append.append(table, SINK, [data_file(loader, SINK, 1)])
+    foreign = _garbage(loader)
+    catalog: Any = table.catalog
+    write_metadata = catalog._write_metadata
+
+    def write_and_clean_up(**arguments: Any) -> None:
+        write_metadata(**arguments)
+        _clean_up(loader)  # as a deposed JobManager would
+
+    with mock.patch.object(catalog, "_write_metadata", write_and_clean_up):
+        append.append(table, SINK, [data_file(loader, SINK, 2, "ff")])
+    assert _garbage(loader) == foreign
+    assert len(foreign) == 4
+
+
+def test_directory_removal_spares_a_file_that_appears_after_the_listing(warehouse: str) -> None:
+    path = fs.join(warehouse, "attempt", "file")
+    fs.create(path).close()
+    fs.remove_if_empty(path)
+    with mock.patch.object(fs, "names", return_value=[]):
+        fs.remove_if_empty(fs.join(warehouse, "attempt"))
+    assert fs.exists(path)

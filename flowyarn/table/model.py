@@ -20,7 +20,7 @@ class Model:
     """A model that can be applied to tables. Use `TableEnvironment.from_model` to obtain one.
 
     Args:
-        name: The model's name in plans and error messages.
+        name: The model's name in plans, savepoints and error messages.
         descriptor: The model's definition.
     """
 

@@ -720,7 +720,7 @@ class TableEnvironment:
             provider_of("anonymous", model)
             return Model("anonymous", model)
         path = parse_path(model)
-        return Model(path[-1], self._catalogs.model(path, SqlText("")))
+        return Model(self._catalogs.qualified_name(path), self._catalogs.model(path, SqlText("")))
 
     def from_path(self, path: str) -> Table:
         """Return a registered table or view.

@@ -78,10 +78,13 @@ def predict_call(call: Call, text: SqlText) -> PredictCall:
 
 
 def predicted(
-    call: PredictCall, model: ModelDescriptor, defaults: AsyncOptions, binder: ExpressionBinder
+    call: PredictCall,
+    name: str,
+    model: ModelDescriptor,
+    defaults: AsyncOptions,
+    binder: ExpressionBinder,
 ) -> Relation:
     """Return the binder's relation with the model's output columns appended."""
-    name = call.model.path[-1]
     provider = provider_of(name, model)
     entries = [entry.value for entry in call.config.arguments if isinstance(entry, Literal)]
     try:

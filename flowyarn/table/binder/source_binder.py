@@ -100,6 +100,9 @@ class Tables(Functions, Protocol):
     def model(self, names: Sequence[str], text: SqlText, position: int = -1) -> ModelDescriptor:
         """Return the definition of the named model."""
 
+    def qualified_name(self, path: Sequence[str]) -> str:
+        """Return the name that identifies a table or a model in savepoints."""
+
     def relation(self, node: TableName, text: SqlText) -> Relation:
         """Return the relation of the named table or view."""
 
@@ -554,9 +557,10 @@ class SourceBinder:
                 call.table.position,
                 "predict before the aggregation or join, aggregate in windows, or use batch mode",
             )
-        name = call.model
-        model = name.descriptor or self._tables.model(name.path, self._text, name.position)
-        return predicted(call, model, self._tables.async_predict, self._binder(relation, scope))
+        path, model, tables = call.model.path, call.model.descriptor, self._tables
+        name = path[0] if model else tables.qualified_name(path)  # `from_model` has qualified it
+        model = model or tables.model(path, self._text, call.model.position)
+        return predicted(call, name, model, tables.async_predict, self._binder(relation, scope))
 
     def _table_argument(self, data: Node) -> tuple[Relation, Scope]:
         table = data.table if isinstance(data, TableArgument) else data

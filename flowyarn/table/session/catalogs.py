@@ -327,7 +327,7 @@ class Catalogs:
         return self._read[key][1]
 
     def qualified_name(self, path: Sequence[str]) -> str:
-        """Return a table's full name, without the default catalog and database."""
+        """Return a table's or model's full name, without the default catalog and database."""
         return ".".join(self.path(path)).removeprefix("default_catalog.default_database.")
 
     def apply_settings(self, zone: datetime.tzinfo, settings: Settings, deduplicates: bool) -> None:

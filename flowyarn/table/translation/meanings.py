@@ -439,6 +439,9 @@ class Meanings:
                 node = "Cast", expression.safe, self._zone if is_zoned else None
             case Conditional():
                 node = ("Case",)
+            case UserCall() if expression.name.startswith("ML_PREDICT["):
+                # The name of a model is case-sensitive, unlike that of a function.
+                node = "UserCall", expression.name.replace("ML_PREDICT", "ml_predict", 1)
             case UserCall():
                 # The name of an unregistered function contains its address.
                 is_registered = "$" not in expression.name

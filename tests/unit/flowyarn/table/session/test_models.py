@@ -13,6 +13,7 @@ from prompt_toolkit.document import Document
 
 from flowyarn.errors import SqlError
 from flowyarn.table import ModelDescriptor, Schema
+from flowyarn.table.translation.meanings import Meanings
 from flowyarn.tools.sql.terminal.completion import SqlCompleter
 from flowyarn.tools.sql.terminal.editor import _StatementHistory
 
@@ -133,6 +134,27 @@ def test_ml_predict_points_to_an_invalid_argument(ddl: str, arguments: str, mess
 def test_explain_does_not_import_the_model_of_a_constant_query() -> None:
     query = "SELECT * FROM ML_PREDICT((SELECT 1 AS n), MODEL m, DESCRIPTOR(n))"
     assert "ML_PREDICT[m]" in str(rows(session(PYTHON), f"EXPLAIN JSON_EXECUTION_PLAN {query}"))
+
+
+def test_state_identity_depends_on_the_full_name_of_the_model() -> None:
+    names = ("m", "M", "d.m")
+    models = [PYTHON.replace("MODEL m", f"MODEL {name}") for name in names]
+    t_env = session("CREATE DATABASE d", numbers_ddl(1), *models)
+    numbers = t_env.from_path("t")
+
+    def identity(name: str) -> str:
+        call = f"ML_PREDICT(TABLE default_database.t, MODEL {name}, DESCRIPTOR(n))"
+        predictions = [
+            t_env.sql_query(f"SELECT * FROM {call}"),
+            t_env.from_model(name).predict(numbers, ["n"]),
+        ]
+        [digest] = {Meanings("UTC").of(table.distinct()._relation).rows for table in predictions}
+        return digest
+
+    digests = list(map(identity, names))
+    assert len(set(digests)) == len(names)
+    t_env.execute_sql("USE d")
+    assert [identity("default_database.m"), identity("m")] == digests[::2]
 
 
 def test_statements_do_not_show_the_key() -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import singledispatch
 from typing import Any, Final
 
@@ -32,7 +33,7 @@ from flowyarn.table.functions.canonical_values import is_nested
 from flowyarn.table.optimizer import Optimizer
 from flowyarn.table.optimizer.explain import plan_warnings
 from flowyarn.table.plan.display import hidden_constants
-from flowyarn.table.plan.expressions import Expression, Reference
+from flowyarn.table.plan.expressions import Conditional, Constant, Expression, Reference, predicate
 from flowyarn.table.plan.relations import (
     Calc,
     Relation,
@@ -44,7 +45,13 @@ from flowyarn.table.plan.settings import Settings
 from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits, smallest
 from flowyarn.table.plan.windows import WindowColumns
 from flowyarn.table.runtime.evaluation.calculation import Calculation
-from flowyarn.table.runtime.operators.changelog import ChangelogSpec, NestedKey
+from flowyarn.table.runtime.operators.changelog import (
+    DELETE,
+    TIMED_DELETION,
+    UPDATE_BEFORE,
+    ChangelogSpec,
+    NestedKey,
+)
 from flowyarn.table.runtime.operators.non_deterministic import (
     NonDeterministicMaterializer,
     RowExpander,
@@ -54,7 +61,7 @@ from flowyarn.table.translation.calc import computed
 from flowyarn.table.translation.deferred_errors import DeferredErrors
 from flowyarn.table.translation.meanings import Meanings
 from flowyarn.table.translation.old_digests import old_query_digests
-from flowyarn.table.translation.version_times import session_warnings, version_times
+from flowyarn.table.translation.version_times import version_times
 
 _log = logging.getLogger(__name__)
 
@@ -87,7 +94,8 @@ class Translation:
         self.queries: list[Relation] = []
         self._plans: dict[Relation, Relation] = {}
         #: The results of `version_times` for the planned queries.
-        self.version_times: set[tuple[Relation, int]] = set()
+        self.version_times: dict[Relation, set[int]] = {}
+        self._accepts_timed_deletions = False
         self._batch = BatchPlanner(self, self._optimizer.estimator) if settings.batch else None
         self._uids = uids
         self._streams: defaultdict[int, dict[RequiredTraits, DataStream]] = defaultdict(dict)
@@ -111,6 +119,36 @@ class Translation:
 
     def records(self, relation: Relation, needs: RequiredTraits = EVERYTHING) -> DataStream:
         """Return the relation's stream, leaving a source's records in their original form."""
+        has_timed_deletions = relation in self.version_times
+        with self.timed_deletions(accepted=has_timed_deletions):
+            stream = self._shared_records(relation, needs)
+        if has_timed_deletions and not self._accepts_timed_deletions:
+            return self._with_plain_deletions(relation, stream)
+        return stream
+
+    @contextmanager
+    def timed_deletions(self, *, accepted: bool) -> Iterator[None]:
+        """Set whether the streams that a `with` block requests may have `TIMED_DELETION` flags."""
+        previous, self._accepts_timed_deletions = self._accepts_timed_deletions, accepted
+        try:
+            yield
+        finally:
+            self._accepts_timed_deletions = previous
+
+    def _with_plain_deletions(self, relation: Relation, stream: DataStream) -> DataStream:
+        """Convert the first change of each timed deletion to a DELETE, and drop the other two."""
+        kind = Reference(KIND, len(relation.fields))
+        first = Constant(KIND, TIMED_DELETION | UPDATE_BEFORE)
+        plain = Conditional(KIND, (predicate("=", kind, first), Constant(KIND, DELETE), kind))
+        columns = (*relation.references(), plain)
+        calculation = Calculation(predicate("<=", kind, first), columns, self.settings.zone)
+        spec = specs.CalcSpec(calculation=calculation)
+        output = OutputType(calculation.output_type, False)
+        stream = self.in_place(stream, lambda branch: branch._operator("Calc", spec, output))
+        self.omit_position(stream)
+        return stream
+
+    def _shared_records(self, relation: Relation, needs: RequiredTraits) -> DataStream:
         if isinstance(relation, TableScan | StreamScan):
             needs = EVERYTHING
         streams = self._streams[id(relation)]
@@ -130,7 +168,8 @@ class Translation:
         plans = map(self._deferred_errors.rewritten, self._optimizer.optimized_together(new))
         for query, plan in zip(new, plans, strict=True):
             self._plans[query] = plan
-            self.version_times.update(version_times(plan))
+            for relation, column in version_times(plan):
+                self.version_times.setdefault(relation, set()).add(column)
             if self._batch is not None:
                 # `rows` computes the topmost Calc itself.
                 self._batch.add_consumer(plan.input if isinstance(plan, Calc) else plan)
@@ -160,7 +199,7 @@ class Translation:
         self.plan([relation])
         relation = self._plans[relation]
         self.queries.append(relation)
-        for warning in plan_warnings(relation) + session_warnings(relation, self.version_times):
+        for warning in plan_warnings(relation):
             _log.warning(warning)
         calc = relation
         if not isinstance(calc, Calc):

@@ -35,10 +35,9 @@ def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataSt
 def _(relation: TemporalJoin, translation: Translation, needs: RequiredTraits) -> DataStream:
     from flowyarn.table.translation import stateful
 
-    keyed = [
-        _key_input(side, translation, [pair[n] for pair in relation.keys], False)
-        for n, side in enumerate(relation.inputs)
-    ]
+    keyed = [_key_input(relation.left, translation, [key for key, _ in relation.keys], False)]
+    with translation.timed_deletions(accepted=True):
+        keyed += [_key_input(relation.right, translation, [key for _, key in relation.keys], False)]
     return translation.with_state(stateful.temporal_join(relation, translation, keyed), relation)
 
 

@@ -165,7 +165,7 @@ def sorted_changelog(relation: Sort, translation: Translation) -> DataStream:
 def normalize(relation: ChangelogNormalize, translation: Translation) -> DataStream:
     """Translate the conversion of an upsert source to a full changelog."""
     changes = translation.changes(relation, expires=True)
-    times = sorted([column for source, column in translation.version_times if source is relation])
+    times = sorted(translation.version_times.get(relation, ()))
     function = ChangelogNormalizer(_signature(relation, translation, relation.keys, changes), times)
     return _applied(relation, translation, function)
 

@@ -2,15 +2,20 @@
 
 A normalized DELETE repeats the deleted row, so it would end a version at the time at which that
 version began. Flink omits the normalization below a temporal join. Here it remains, because
-savepoints contain its state and a tombstone may have no time. See `ChangelogNormalizer`.
+savepoints contain its state and a tombstone may have no time.
+
+`ChangelogNormalizer` therefore updates the row to the time of its deletion before it deletes the
+row, and flags these three changes with `TIMED_DELETION`. Other consumers must not see the update,
+which could merge sessions, for example. `Translation.records` converts the changes back to one
+DELETE wherever a stream branches off the path to the join. The operators on that path stay shared,
+so they keep their state and their non-deterministic results.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 from flowyarn.table.optimizer.rewriting import inputs_first
-from flowyarn.table.plan.aggregates import WindowAggregate
 from flowyarn.table.plan.expressions import references
 from flowyarn.table.plan.joins import LookupJoin, TemporalJoin
 from flowyarn.table.plan.ordering import ChangelogNormalize
@@ -22,46 +27,24 @@ from flowyarn.table.plan.relations import (
     Union,
     WatermarkAssigner,
 )
-from flowyarn.table.plan.windows import AssignWindows
 
 
 def version_times(query: Relation) -> Iterator[tuple[Relation, int]]:
-    """Yield each `ChangelogNormalize` with each of its columns that a version's time depends on."""
+    """Yield the columns that a version's time depends on, from a `ChangelogNormalize` onward."""
     for relation in inputs_first(query):
         if isinstance(relation, TemporalJoin):
             yield from _origins(relation.right, relation.right_time)
 
 
-def session_warnings(query: Relation, times: Collection[tuple[Relation, int]]) -> list[str]:
-    """Return a warning if SESSION windows receive the updates for the job's `version_times`.
-
-    Other operators undo such an update when its row is deleted, but sessions remain merged.
-    """
-    updated = {source for source, _ in times}
-    for relation in inputs_first(query) if updated else ():
-        inputs = [relation.left] if isinstance(relation, TemporalJoin) else relation.inputs
-        if updated.isdisjoint(inputs):
-            continue
-        updated.add(relation)
-        windows = (
-            relation.windows if isinstance(relation, AssignWindows | WindowAggregate) else None
-        )
-        if windows is not None and windows.kind == "SESSION":
-            return [
-                "An upsert source is both the versioned table of a temporal join and the input of "
-                "a SESSION window. A deletion can then extend or merge sessions. Compute the "
-                "sessions in a separate job."
-            ]
-    return []
-
-
-def _origins(relation: Relation, column: int) -> Iterator[tuple[Relation, int]]:
-    if isinstance(relation, ChangelogNormalize):
-        yield relation, column
-    elif isinstance(relation, Calc):
+def _origins(relation: Relation, column: int) -> list[tuple[Relation, int]]:
+    origins: list[tuple[Relation, int]] = []
+    if isinstance(relation, Calc):
         for index in references(relation.columns[column][1]):
-            yield from _origins(relation.input, index)
+            origins += _origins(relation.input, index)
     elif isinstance(relation, Correlate | LookupJoin | StateTtl | Union | WatermarkAssigner):
         for source in relation.inputs:
             if column < len(source.fields):
-                yield from _origins(source, column)
+                origins += _origins(source, column)
+    if origins or isinstance(relation, ChangelogNormalize):
+        origins.append((relation, column))
+    return origins

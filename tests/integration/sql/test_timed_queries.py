@@ -200,24 +200,46 @@ def test_many_versions_wait_beyond_the_ttl(backend: str) -> None:
         assert not has_state(query)
 
 
-@pytest.mark.parametrize("table", ["upserts", "a"])
-def test_sessions_of_a_versioned_table_cause_a_warning(
-    table: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    t_env = StreamTableEnvironment.create(StreamExecutionEnvironment.get_execution_environment())
-    columns = "k INT, v INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
-    t_env.execute_sql(f"CREATE TABLE a ({columns}) WITH ('connector' = 'datagen')")
-    t_env.execute_sql(
-        f"CREATE TABLE upserts ({columns}, PRIMARY KEY (k) NOT ENFORCED) WITH ("
-        "'connector' = 'upsert-kafka', 'topic' = 'unread', 'key.format' = 'json', "
-        "'value.format' = 'json', 'properties.bootstrap.servers' = '127.0.0.1:1')"
-    )
-    sessions = (
-        f"SELECT MAX(k), SUM(v) FROM TABLE(SESSION(TABLE {table}, DESCRIPTOR(ts), {SECOND})) "
-        "GROUP BY window_start, window_end"
-    )
-    t_env.to_changelog_stream(t_env.sql_query(f"{TEMPORAL} UNION ALL {sessions}"))
-    assert ("merge sessions" in caplog.text) == (table == "upserts")
+@pytest.mark.parametrize(
+    "view",
+    [
+        "upserts",
+        "upserts WHERE RAND() < 2",
+        "upserts CROSS JOIN UNNEST(ARRAY[v]) AS t (element)",
+        "upserts UNION ALL SELECT k, v, ts FROM b",
+    ],
+)
+def test_deleted_version_does_not_merge_the_sessions_of_its_source(view: str) -> None:
+    sql = f"""WITH shared AS (SELECT k, v, ts FROM {view}) {TEMPORAL.replace("upserts", "shared")}
+        UNION ALL SELECT MAX(k), SUM(v) FROM TABLE(SESSION(TABLE shared, DESCRIPTOR(ts), {SECOND}))
+        GROUP BY window_start, window_end"""
+    with StepwiseQuery(sql, {}, is_planned=True) as query:
+        query.insert("upserts", (1, 5, 0), (2, 6, 0), (3, 7, 1_600))
+        query.restore()
+        query.change("upserts", (DELETE, 1, None, 800))
+        query.insert("a", (1, 799, 799), (1, 800, 800))
+        query.watermark()
+        assert query.rows == Counter([(799, 5), (800, None), (2, 6), (3, 7)])
+
+
+@pytest.mark.parametrize("ttl", ["0 ms", "1 h"])
+def test_temporal_join_does_not_alter_the_changelog_of_its_versioned_table(ttl: str) -> None:
+    sql = f"{TEMPORAL} UNION ALL SELECT k, CAST(ms AS INT) FROM upserts"
+    keys = [1, 2, 3, 4]
+    with StepwiseQuery(sql, {"table.exec.state.ttl": ttl}, is_planned=True) as query:
+        query.insert("upserts", *[(k, 0, 10) for k in keys])
+        times: list[Any] = [30, 10, None, 5]
+        query.change("upserts", *[(DELETE, k, None, times[k - 1]) for k in keys])
+        query.watermark()
+        assert query.changes == [(k, 10, kind) for kind in (INSERT, DELETE) for k in keys]
+
+
+def test_temporal_self_join_retracts_a_deleted_row_once() -> None:
+    with StepwiseQuery(TEMPORAL.replace("FROM a", "FROM upserts a"), {}, is_planned=True) as query:
+        query.insert("upserts", (1, 5, 10))
+        query.change("upserts", (DELETE, 1, None, 30))
+        query.watermark()
+        assert query.changes == [(5, 5, INSERT), (5, 5, DELETE)]
 
 
 @pytest.mark.parametrize(("deleted_ms", "value"), [(30, 5), (None, None)])

@@ -17,6 +17,7 @@ from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.functions import ProcessFunction
 from flowyarn.table.plan.relations import ROWTIME, Relation, StreamScan, TableScan
 from flowyarn.table.plan.traits import Columns, RequiredTraits, Traits, holds_for
+from flowyarn.table.runtime.operators.changelog import TIMED_DELETION
 from flowyarn.table.runtime.operators.windows import to_ms
 from flowyarn.table.translation import core
 
@@ -103,7 +104,7 @@ class Look(ProcessFunction):
 
     def process_element(self, value: Record, ctx: ProcessFunction.Context) -> Iterator[Record]:
         promise = self._promise
-        row, kind = (value[:-1], value[-1]) if promise.has_kinds else (value, 0)
+        row, kind = (value[:-1], value[-1] & ~TIMED_DELETION) if promise.has_kinds else (value, 0)
         row = tuple(map(_plain, row))
         if kind in (0, 2):
             self._look_at_times(row, ctx.timer_service().current_watermark())

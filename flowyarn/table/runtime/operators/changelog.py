@@ -24,6 +24,9 @@ INSERT: Final = 0
 UPDATE_BEFORE: Final = 1
 UPDATE_AFTER: Final = 2
 DELETE: Final = 3
+#: A flag in the row kind of the changes that carry the time of a deletion to a temporal join. Only
+#: that join and the row-wise operators before it receive the flag. See `version_times.py`.
+TIMED_DELETION: Final = 4
 
 #: A query row in the form in which operators exchange it.
 Record = tuple[Any, ...]
@@ -62,7 +65,7 @@ class ChangelogSpec:
 
     def is_retraction(self, record: Record) -> bool:
         """Return whether the record retracts an earlier row."""
-        return self.input_has_row_kind and record[-1] in (UPDATE_BEFORE, DELETE)
+        return self.input_has_row_kind and (record[-1] & ~TIMED_DELETION) in (UPDATE_BEFORE, DELETE)
 
     def without_kind(self, record: Record) -> Record:
         """Return the record's row without the row kind."""

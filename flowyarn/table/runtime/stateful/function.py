@@ -334,12 +334,14 @@ class BatchFunction(ABC):
         ranks: Sequence[int] | None = None,
         *,
         repeats: bool = False,
+        flags: Ints | None = None,
     ) -> Iterator[RecordBatch]:
         """Emit the changes that replace each packed row in `befores` with the one in `afters`.
 
         Args:
             ranks: A value for each pair that is appended to both of its rows.
             repeats: Whether to emit an update for a pair of equal rows.
+            flags: A value for each pair that is added to the kinds of both of its rows.
         """
         refreshes, upsert_key = repeats or self.changes.ttl_ms > 0, self.changes.upsert_key
         pairs = np.empty((len(afters), 2), object)
@@ -353,6 +355,8 @@ class BatchFunction(ABC):
             updated = np.flatnonzero(exists.all(axis=1))
             exists[updated, 0] = _differ(layout, pairs[updated], upsert_key)
         rows, kinds, origins = pairs[exists].tolist(), kinds[exists], exists.nonzero()[0]
+        if flags is not None:
+            kinds += flags[origins].astype(np.int8)
         numbers = None if ranks is None else np.array(ranks, np.int64)[origins]
         for part in slices(np.fromiter(map(len, rows), np.int64, len(rows)), OUTPUT_BYTES_MAX):
             columns = layout.unpack(rows[part])

@@ -13,7 +13,13 @@ from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.table.plan.expressions import Expression
-from flowyarn.table.runtime.operators.changelog import DELETE, INSERT, UPDATE_BEFORE, key_fields
+from flowyarn.table.runtime.operators.changelog import (
+    DELETE,
+    INSERT,
+    TIMED_DELETION,
+    UPDATE_BEFORE,
+    key_fields,
+)
 from flowyarn.table.runtime.operators.join import LEFT, RIGHT
 from flowyarn.table.runtime.stateful.arrays import Ints, non_null, take
 from flowyarn.table.runtime.stateful.function import BatchState, RowState, Signature
@@ -82,9 +88,10 @@ class TemporalRowTimeJoin(TimedJoin):
             times_ms = event_times(column, "a temporal join")
             return np.arange(rows.length), times_ms, rows.kinds + _LEFT_TAG
         has_key = non_null(rows.columns[self._matcher.widths[RIGHT] :], rows.length)
-        indices = np.flatnonzero(has_key & (rows.kinds != UPDATE_BEFORE))
+        kinds = rows.kinds & ~TIMED_DELETION
+        indices = np.flatnonzero(has_key & (kinds != UPDATE_BEFORE))
         times_ms = event_times(take([column], indices)[0], "a temporal join")
-        return indices, times_ms, np.where(rows.kinds[indices] == DELETE, _DELETED, _PRESENT)
+        return indices, times_ms, np.where(kinds[indices] == DELETE, _DELETED, _PRESENT)
 
     def _join(self, arrivals: Arrivals, keys: list[Any]) -> Iterator[RecordBatch]:
         states = self._load(keys)

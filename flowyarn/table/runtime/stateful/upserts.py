@@ -9,7 +9,7 @@ import numpy as np
 
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.batch import RecordBatch
-from flowyarn.table.runtime.operators.changelog import DELETE, UPDATE_BEFORE
+from flowyarn.table.runtime.operators.changelog import DELETE, TIMED_DELETION, UPDATE_BEFORE
 from flowyarn.table.runtime.stateful.arrays import Ints, non_null, take
 from flowyarn.table.runtime.stateful.collections import Handle, inline_max
 from flowyarn.table.runtime.stateful.function import BatchFunction, BatchState, Signature
@@ -22,8 +22,8 @@ class ChangelogNormalizer(BatchFunction):
 
     Args:
         times: The fields from which a temporal join computes the time of a version. If a deletion
-            has values for them, the row is first updated to these values. The join thus receives
-            the time of the deletion, and other consumers still receive exact retractions.
+            has other values for them, the row is first updated to these values. The update and the
+            deletion then have the flag `TIMED_DELETION`.
     """
 
     def __init__(self, signature: Signature, times: Sequence[int] = ()) -> None:
@@ -46,25 +46,31 @@ class ChangelogNormalizer(BatchFunction):
             latest[group] = row
         self._state.put(keys, latest)
         if self._times and None in afters:
-            befores, afters = self._with_deletion_times(rows, befores, afters)
+            return self._with_deletion_times(rows, befores, afters)
         return self.updates(self.output, befores, afters)
 
     def _with_deletion_times(
         self, rows: Changelog, befores: list[bytes | None], afters: list[bytes | None]
-    ) -> tuple[list[bytes | None], list[bytes | None]]:
-        """Split each deletion that has a time into an update and a deletion."""
+    ) -> Iterator[RecordBatch]:
+        """Emit the changes, with an update before each deletion that has its own time."""
         times = [rows.columns[field] for field in self._times]
         timed = np.flatnonzero((rows.kinds == DELETE) & non_null(times, rows.length))
         deleted = {index: row for index in timed.tolist() if (row := befores[index])}
         if not deleted:
-            return befores, afters
+            return self.updates(self.output, befores, afters)
         indices, columns = np.array(list(deleted)), self.output.unpack(list(deleted.values()))
         for field, column in zip(self._times, take(times, indices), strict=True):
             columns[field] = column
         updated = np.array(self.output.pack(columns, len(indices)), object)
-        return (
+        differs = updated != np.array(list(deleted.values()), object)
+        indices, updated = indices[differs], updated[differs]
+        flags = np.zeros(rows.length, np.int64)
+        flags[indices] = TIMED_DELETION
+        return self.updates(
+            self.output,
             np.insert(np.array(befores, object), indices + 1, updated).tolist(),
             np.insert(np.array(afters, object), indices, updated).tolist(),
+            flags=np.insert(flags, indices, TIMED_DELETION),
         )
 
 

@@ -58,6 +58,14 @@ _ALLOW_FILTERS: Final = (
     "execution.state-recovery.allow-changed-filters"
 )
 _RESTART: Final = "run the statement from the beginning of its input, without the savepoint"
+#: A relation -> the queries with it that had wrong results in 0.1.0, and how to keep their state.
+_FIXED_AFTER_0_1: Final = {
+    "Join": (
+        "a RIGHT or FULL join with USING or NATURAL",
+        "join with ON and use the left table's join columns",
+    ),
+    "AssignWindows": ("a filter on the result of SESSION", "filter the input of SESSION instead"),
+}
 
 
 class StateMatch(Struct, frozen=True):
@@ -72,6 +80,7 @@ class StateMatch(Struct, frozen=True):
         dropped: The saved operators that have state that no operator restores.
         refiltered: The changed filters of restored operators and of the consumers of queries.
         unmatched: The new operators that would receive retractions of rows from before the restore.
+        old_relations: The relations of the SQL operators that version 0.1.0 has saved.
     """
 
     restored: dict[str, OperatorMetadata]
@@ -81,6 +90,7 @@ class StateMatch(Struct, frozen=True):
     dropped: list[OperatorMetadata]
     refiltered: list[FilterChange]
     unmatched: list[OperatorDescriptor]
+    old_relations: set[str]
 
     def lines(self) -> list[str]:
         """Return a line for each state that is kept, new or dropped."""
@@ -113,6 +123,19 @@ class StateMatch(Struct, frozen=True):
         Raises:
             StateError: If state would be lost, or a change to a query would corrupt its results.
         """
+        try:
+            self._check(graph)
+        except StateError as error:
+            for relation in sorted(self.old_relations.intersection(_FIXED_AFTER_0_1)):
+                query, rewrite = _FIXED_AFTER_0_1[relation]
+                error.hint = (
+                    f"{error.hint}. If the query is unchanged and has {query}, version 0.1.0 "
+                    f"computed wrong results: {_RESTART}, or {rewrite} to keep the old behavior "
+                    "and the state"
+                )
+            raise
+
+    def _check(self, graph: JobGraph) -> None:
         if not graph.allow_non_restored_state:
             self._require_all_restored()
         updating = [change for change in self.refiltered if change.is_updating]
@@ -236,6 +259,7 @@ def match_state(saved: Sequence[OperatorMetadata], graph: JobGraph) -> StateMatc
             if operator.identity.needs_history
             and any(edge.operator_id in retracting for edge in operator.identity.inputs)
         ],
+        old_relations=set() if has_paths else set(map(_relation, saved)),
     )
 
 
@@ -516,9 +540,12 @@ def _ambiguity(
 
 def state_kind(operator: _Operator) -> str:
     """Return a value that is equal for the kinds of operators that can have the same state."""
-    relation = operator.uid.partition("-")[0] if _is_identified(operator) else ""
-    is_vectorized = (relation, operator.kind) in _VECTORIZED_AFTER_0_1
+    is_vectorized = (_relation(operator), operator.kind) in _VECTORIZED_AFTER_0_1
     return "BatchFunctionSpec" if is_vectorized else operator.kind
+
+
+def _relation(operator: _Operator) -> str:
+    return operator.uid.partition("-")[0] if _is_identified(operator) else ""
 
 
 def _is_split(operator: _Operator) -> bool:

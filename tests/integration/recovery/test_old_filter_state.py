@@ -5,7 +5,8 @@ of all queries, a savepoint after the first half of the input with the output th
 with it, and the results of an uninterrupted run of the same release.
 
 To store the state of the installed flowyarn version, run `PYTHONPATH=tests/support python
-tests/integration/recovery/test_old_filter_state.py NAME`.
+tests/integration/recovery/test_old_filter_state.py NAME`. The name 0.1.0 also stores the queries
+for which that version computed wrong results.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from processes import await_condition
 
 from flowyarn.common import Configuration
 from flowyarn.datastream import StreamExecutionEnvironment
-from flowyarn.errors import FlowyarnError
+from flowyarn.errors import FlowyarnError, StateError
 from flowyarn.table import DataTypes, Schema, StreamTableEnvironment, TableDescriptor
 from flowyarn.table.udf import udf
 from flowyarn_engine.entrypoint.savepoint_content import preview_restore
@@ -104,6 +105,34 @@ QUERIES = {
 SAVED = {
     name: form.format([*TERMS.values()][number % 3])
     for number, (name, form) in enumerate(FORMS.items())
+}
+_OUTER = "(SELECT id - 9 AS id, x FROM l) a {} JOIN (SELECT id, y FROM r) b"
+_RIGHT, _FULL = _OUTER.format("RIGHT"), _OUTER.format("FULL")
+#: Joins with USING or NATURAL whose state does not depend on the merged column.
+UNAFFECTED = {
+    "star": f"SELECT * FROM {_OUTER.format('NATURAL FULL')}",
+    "other_key": f"SELECT y, COUNT(x) AS n FROM {_RIGHT} USING (id) GROUP BY y",
+    "other_join": f"SELECT a.x, s FROM {_FULL} USING (id) LEFT JOIN r c ON b.y = c.id",
+}
+#: Queries with wrong state in 0.1.0, each with the rewrite that the error recommends.
+FIXED = {
+    "grouped": (
+        f"SELECT id, COUNT(*) AS n FROM {_OUTER.format('NATURAL RIGHT')} GROUP BY id",
+        f"SELECT a.id, COUNT(*) AS n FROM {_RIGHT} ON a.id = b.id GROUP BY a.id",
+    ),
+    "joined": (
+        f"SELECT a.x, s FROM {_FULL} USING (id) FULL JOIN r c USING (id)",
+        f"SELECT a.x, s FROM {_FULL} ON a.id = b.id FULL JOIN r c ON a.id = c.id",
+    ),
+    "filtered": (
+        f"SELECT x, y FROM {_RIGHT} USING (id) WHERE id > 3",
+        f"SELECT x, y FROM {_RIGHT} ON a.id = b.id WHERE a.id > 3",
+    ),
+    "sessions": (
+        f"SELECT id, window_end FROM {_SESSION} WHERE x > 2",
+        "WITH filtered AS (SELECT * FROM l WHERE x > 2) "
+        f"SELECT id, window_end FROM {_SESSION.replace('TABLE l', 'TABLE filtered')}",
+    ),
 }
 
 
@@ -259,18 +288,41 @@ def test_stored_row_with_deferred_error_fails_until_an_upgrade_replaces_its_filt
         assert results() == expected
 
 
-def make(target: Path) -> None:
-    """Stop the job after the first half of the input, and store its directory in `target`."""
+@pytest.mark.slow
+def test_wrong_state_of_0_1_is_rejected_with_a_remedy_that_restores_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    shutil.unpack_archive(STORED / "0.1.0" / "fixed.zip")
+    add_input(range(CUT, ROWS))
+    options = {"execution.state-recovery.path": str(Path("savepoint").resolve())}
+    queries = UNAFFECTED | {name: rewrite for name, (_, rewrite) in FIXED.items()}
+    for name, (query, _) in FIXED.items():
+        remedy = "filter the input of SESSION" if name == "sessions" else "join with ON"
+        with pytest.raises(StateError, match=f"(?s){name}_output.*{remedy}"):
+            build(queries | {name: query}, options).execute()
+    build(queries, options).execute()
+    actual, expected = results(), json.loads(Path("expected.json").read_text())["results"]
+    for tables in (actual, expected):  # 0.1.0 emitted its unmatched right rows without the id
+        tables["star"] = {row: n for row, n in tables["star"].items() if "null," not in row}
+    assert actual == expected
+
+
+def make(archive: Path, queries: Mapping[str, str]) -> None:
+    """Stop the job after the first half of the input, and store its directory in `archive`."""
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
         add_input(range(ROWS))
-        build(SAVED, {}).execute()
-        expected = {"results": results(), "identities": identities()}
+        build(queries, {}).execute()
+        expected = {"results": results(), "identities": identities() if queries is SAVED else None}
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
         add_input(range(CUT))
-        save(SAVED)
+        save(queries)
         Path("expected.json").write_text(json.dumps(expected))
-        shutil.make_archive(str(target / "filters"), "zip")
+        shutil.make_archive(str(archive), "zip")
 
 
 if __name__ == "__main__":
-    make(STORED / sys.argv[1])
+    make(STORED / sys.argv[1] / "filters", SAVED)
+    if sys.argv[1] == "0.1.0":
+        originals = {name: query for name, (query, _) in FIXED.items()}
+        make(STORED / "0.1.0" / "fixed", UNAFFECTED | originals)

@@ -62,6 +62,9 @@ class HybridSource(Source):
     def __init__(self, sources: Sequence[Source]) -> None:
         self.sources = tuple(sources)
         self.boundedness = self.sources[-1].boundedness
+        self.coordinator_libraries = tuple(
+            [library for source in self.sources for library in source.coordinator_libraries]
+        )
 
     @staticmethod
     def builder(first_source: Source) -> HybridSourceBuilder:

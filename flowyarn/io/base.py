@@ -528,6 +528,8 @@ class Source(ABC):
     #: Whether `SourceReader.poll_next` might wait for an external system. If not, a SQL join runs
     #: on one thread with this source and its other input, which saves CPU time.
     may_block: bool = True
+    #: The large libraries that the enumerator loads. See `Sink.coordinator_libraries`.
+    coordinator_libraries: tuple[tuple[str, int], ...] = ()
 
     @abstractmethod
     def create_enumerator(
@@ -871,6 +873,9 @@ class Sink(RenamedAttributes, ABC):
     #: as with `pipeline.object-reuse`. Set it only if writers never mutate a record and retain no
     #: mutable part of it after the call.
     supports_object_reuse: bool = False
+    #: The name and the virtual memory in MiB of each large library that the committer loads, other
+    #: than Arrow. A JobManager on YARN reserves that memory for the job.
+    coordinator_libraries: tuple[tuple[str, int], ...] = ()
 
     @abstractmethod
     def create_writer(

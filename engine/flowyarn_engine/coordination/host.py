@@ -37,6 +37,11 @@ class CoordinatorHost(Protocol):
     All methods are called on the JobManager's event loop and must not block.
     """
 
+    @property
+    def pid(self) -> int:
+        """The ID of the host's process, or 0 if it is a thread or has not started yet."""
+        ...
+
     def send(self, message: pb.ToSlot) -> None:
         """Send a message to the job's coordinators. Messages arrive in the order sent.
 
@@ -125,6 +130,11 @@ class CoordinatorHosts:
             return
         self._hosts[job_id] = host
         host.send(pb.ToSlot(start_coordinators=coordinators))
+
+    def pid(self, job_id: str) -> int:
+        """Return the ID of a job's coordinator process, or 0 if it has none."""
+        host = self._hosts.get(job_id)
+        return 0 if host is None else host.pid
 
     def send(self, job_id: str, message: pb.ToSlot) -> None:
         """Send a message to a job's coordinators, or drop it if they have stopped."""

@@ -84,6 +84,11 @@ class JobCoordinatorHost:
         self.on_end = on_end
         self._process = process
 
+    @property
+    def pid(self) -> int:
+        """The ID of the coordinator process, or 0 until it has started."""
+        return self._process.pid
+
     def send(self, message: pb.ToSlot) -> None:
         """Forward a message to this job's coordinators in the coordinator process."""
         self._process.send(pb.ToSlot(for_host=pb.ForHost(host=self.number, message=message)))
@@ -104,6 +109,7 @@ class _Process:
 
     def __init__(self, launcher: ProcessLauncher, sinks: OutputSinks) -> None:
         self.is_ending = False
+        self.pid = 0
         self._launcher = launcher
         self._sinks = sinks
         self._hosts: dict[int, JobCoordinatorHost] = {}
@@ -147,7 +153,7 @@ class _Process:
             start_error = _cannot_start(error) if isinstance(error, OSError) else error
             self._all_ended(failure_of(start_error))
             return
-        self._slot = slot
+        self._slot, self.pid = slot, slot.pid
         for message in self._waiting:
             slot.send(message)
         self._waiting.clear()

@@ -478,6 +478,8 @@ class ThreadCoordinatorHost:
     This is the `CoordinatorHost` of an embedded cluster.
     """
 
+    pid = 0
+
     def __init__(
         self, start: pb.StartSlot, blobs: BlobSource, on_message: OnMessage, on_end: OnEnd
     ) -> None:

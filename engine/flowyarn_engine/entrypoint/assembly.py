@@ -7,7 +7,6 @@ RPC port decides which TaskManagers can be adopted, so it is bound before the Jo
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
@@ -15,9 +14,8 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.coordination.process import CoordinatorProcesses
-from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
-from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.job_manager import Admission, JobManager
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
     DefaultStorage,
 )
@@ -46,7 +44,7 @@ def create_job_manager(
     driver: WorkerDriver | None,
     workers: WorkerSettings | None,
     restarts: int = 0,
-    admit: Callable[[JobGraph], Awaitable[None]] | None = None,
+    admit: Admission | None = None,
     logs: dict[str, str] | None = None,
 ) -> JobManager:
     """Create a JobManager that archives its jobs. See `JobManager` for the other arguments.

@@ -112,6 +112,7 @@ class _Builder(Struct, dict=True):
             name=self.stream_graph.name,
             batch=self.stream_graph.settings.runtime_mode == "BATCH",
             configuration=dict(self.stream_graph.configuration),
+            coordinator_libraries_mib=_coordinator_libraries_mib(self.stream_graph),
         )
         if self.environment is not None:
             graph.environment.CopyFrom(self.environment)
@@ -292,6 +293,17 @@ def _describe_operator(node: StreamNode) -> str:
 def _has_coordinator(spec: OperatorSpec) -> bool:
     """Return whether the operator needs a split enumerator or a two-phase sink's committer."""
     return isinstance(spec, SourceSpec) or (isinstance(spec, SinkSpec) and spec.sink.two_phase)
+
+
+def _coordinator_libraries_mib(graph: StreamGraph) -> int:
+    """Return the size of the coordinators' libraries, which their process loads once."""
+    libraries: dict[str, int] = {}
+    for spec in [node.transformation.spec for node in graph.nodes]:
+        if isinstance(spec, SourceSpec):
+            libraries.update(spec.source.coordinator_libraries)
+        elif isinstance(spec, SinkSpec):
+            libraries.update(spec.sink.coordinator_libraries)
+    return sum(libraries.values())
 
 
 def _max_parallelism(chain: Chain) -> int:

@@ -232,7 +232,7 @@ class Environment(_message.Message):
     def __init__(self, digest: _Optional[str] = ..., python_files: _Optional[_Iterable[str]] = ..., archives: _Optional[_Iterable[str]] = ..., requirements: _Optional[str] = ..., python_executable: _Optional[str] = ..., local_paths: _Optional[_Iterable[str]] = ..., working_directory: _Optional[str] = ..., stored: _Optional[_Mapping[str, str]] = ..., settings: _Optional[str] = ..., classes: _Optional[_Mapping[str, str]] = ..., program: _Optional[str] = ..., python_version: _Optional[str] = ..., packages_directory: _Optional[str] = ..., archives_directory: _Optional[str] = ..., variables: _Optional[bytes] = ...) -> None: ...
 
 class JobGraph(_message.Message):
-    __slots__ = ("format_version", "job_id", "name", "vertices", "edges", "batch", "configuration", "environment", "cached_files", "plan_json", "blobs", "owner", "savepoint_path", "allow_non_restored_state", "cancel_on_client_exit", "changed_filters", "allow_unmatched_retractions")
+    __slots__ = ("format_version", "job_id", "name", "vertices", "edges", "batch", "configuration", "environment", "cached_files", "plan_json", "blobs", "owner", "savepoint_path", "allow_non_restored_state", "cancel_on_client_exit", "changed_filters", "allow_unmatched_retractions", "coordinator_libraries_mib")
     class ConfigurationEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -257,6 +257,7 @@ class JobGraph(_message.Message):
     CANCEL_ON_CLIENT_EXIT_FIELD_NUMBER: _ClassVar[int]
     CHANGED_FILTERS_FIELD_NUMBER: _ClassVar[int]
     ALLOW_UNMATCHED_RETRACTIONS_FIELD_NUMBER: _ClassVar[int]
+    COORDINATOR_LIBRARIES_MIB_FIELD_NUMBER: _ClassVar[int]
     format_version: int
     job_id: str
     name: str
@@ -274,4 +275,5 @@ class JobGraph(_message.Message):
     cancel_on_client_exit: bool
     changed_filters: ChangedFilters
     allow_unmatched_retractions: bool
-    def __init__(self, format_version: _Optional[int] = ..., job_id: _Optional[str] = ..., name: _Optional[str] = ..., vertices: _Optional[_Iterable[_Union[JobVertex, _Mapping]]] = ..., edges: _Optional[_Iterable[_Union[JobEdge, _Mapping]]] = ..., batch: bool = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[CachedFile, _Mapping]]] = ..., plan_json: _Optional[str] = ..., blobs: _Optional[_Iterable[str]] = ..., owner: _Optional[str] = ..., savepoint_path: _Optional[str] = ..., allow_non_restored_state: bool = ..., cancel_on_client_exit: bool = ..., changed_filters: _Optional[_Union[ChangedFilters, str]] = ..., allow_unmatched_retractions: bool = ...) -> None: ...
+    coordinator_libraries_mib: int
+    def __init__(self, format_version: _Optional[int] = ..., job_id: _Optional[str] = ..., name: _Optional[str] = ..., vertices: _Optional[_Iterable[_Union[JobVertex, _Mapping]]] = ..., edges: _Optional[_Iterable[_Union[JobEdge, _Mapping]]] = ..., batch: bool = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[CachedFile, _Mapping]]] = ..., plan_json: _Optional[str] = ..., blobs: _Optional[_Iterable[str]] = ..., owner: _Optional[str] = ..., savepoint_path: _Optional[str] = ..., allow_non_restored_state: bool = ..., cancel_on_client_exit: bool = ..., changed_filters: _Optional[_Union[ChangedFilters, str]] = ..., allow_unmatched_retractions: bool = ..., coordinator_libraries_mib: _Optional[int] = ...) -> None: ...

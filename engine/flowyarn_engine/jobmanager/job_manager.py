@@ -63,6 +63,10 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
 from flowyarn_engine.rpc.timers import Timers
 
+#: A function that returns each unfinished job with the ID of its coordinator process, or with 0.
+ActiveJobs = Callable[[], list[tuple[graph_pb.JobGraph, int]]]
+Admission = Callable[[graph_pb.JobGraph, ActiveJobs], Awaitable[None]]
+
 
 class JobManager:
     """A JobManager, which accepts jobs, runs them on TaskManagers and delivers their results.
@@ -110,7 +114,7 @@ class JobManager:
         workers: working.WorkerSettings | None = None,
         archivist: Archivist | None = None,
         restarts: int = 0,
-        admit: Callable[[graph_pb.JobGraph], Awaitable[None]] | None = None,
+        admit: Admission | None = None,
     ) -> None:
         self._admit = admit
         self.restarts = restarts
@@ -339,7 +343,7 @@ class JobManager:
             return graph.job_id
         self._plane.dispatcher.check(graph)
         if self._admit is not None:
-            await self._admit(graph)
+            await self._admit(graph, self._active_jobs)
         set_dead_letter_options(self.configuration, graph, self._default_storage)
         self._scaling.fit(graph)
         self._blobs.add(graph.job_id, graph.blobs, blobs)
@@ -542,6 +546,12 @@ class JobManager:
                 self.savepoints.answered(command.response)
             case jm.Collected():
                 self.results.add(command.job_id, command.event)
+
+    def _active_jobs(self) -> list[tuple[graph_pb.JobGraph, int]]:
+        graphs = [
+            job.graph for job in self._plane.dispatcher.jobs() if not job.status.is_terminal_state()
+        ]
+        return [(graph, self._coordinators.pid(graph.job_id)) for graph in graphs]
 
     def _drain_coordinators(self, command: jm.StopCoordinators) -> None:
         """Let a job's operator coordinators finish their work and cleanup, and then stop them.

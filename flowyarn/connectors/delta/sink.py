@@ -78,6 +78,7 @@ class DeltaSink(ReplaceableSink):
     supports_auto_commit = False
     prefers_columns = True
     supports_object_reuse = True
+    coordinator_libraries = (("deltalake", 300),)
     #: Whether a new CDC snapshot may be upserted into a table that already has rows.
     keeps_existing_rows = False
 

@@ -41,6 +41,7 @@ class DeltaSource(LakeSource):
     """
 
     side_effect_free = True
+    coordinator_libraries = (("deltalake", 300),)
 
     def __init__(
         self,

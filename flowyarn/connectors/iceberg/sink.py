@@ -72,6 +72,7 @@ class IcebergSink(ReplaceableSink):
     supports_auto_commit = False
     prefers_columns = True
     supports_object_reuse = True
+    coordinator_libraries = (("pyiceberg", 160),)
 
     def __init__(
         self,

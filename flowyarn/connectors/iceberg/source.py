@@ -45,6 +45,7 @@ class IcebergSource(LakeSource):
     """
 
     side_effect_free = True
+    coordinator_libraries = (("pyiceberg", 160),)
 
     def __init__(
         self,

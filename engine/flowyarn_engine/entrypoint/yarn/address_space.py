@@ -16,6 +16,7 @@ from typing import Final
 
 from flowyarn.errors import ClusterError
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+from flowyarn_engine.jobmanager.job_manager import ActiveJobs
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import committing_sinks
 
 #: The virtual memory of a coordinator process that has loaded Arrow, in MiB.
@@ -34,40 +35,56 @@ class AddressSpace:
     def __init__(self, limit_mib: int) -> None:
         self._limit_mib = limit_mib
         self._lock = asyncio.Lock()
-        #: The times at which the coordinators of recently admitted jobs reach their full size.
-        self._grown_s: list[float] = []
+        #: Recently admitted jobs, and the times at which their coordinators have loaded Arrow.
+        self._recent: list[tuple[JobGraph, float]] = []
 
-    async def admit(self, graph: JobGraph) -> None:
+    async def admit(self, graph: JobGraph, active_jobs: ActiveJobs) -> None:
         """Raise `ClusterError` if the job's coordinator process may not fit."""
-        if not self._limit_mib or not committing_sinks(graph):
+        if not self._limit_mib or not (graph.coordinator_libraries_mib or committing_sinks(graph)):
             return
+        needed_mib = _needed_mib(graph)
         async with self._lock:
-            used_mib = await asyncio.to_thread(container_mib)
-            now_s = time.monotonic()
-            self._grown_s = [grown_s for grown_s in self._grown_s if grown_s > now_s]
-            if self._grown_s and not self._fits(used_mib, 1 + len(self._grown_s)):
-                await asyncio.sleep(self._grown_s[-1] - now_s)
-                used_mib = await asyncio.to_thread(container_mib)
-            if not self._fits(used_mib, 1):
-                raise ClusterError(
-                    "the JobManager has no virtual memory left for another job",
-                    detail=f"its container uses {used_mib} of the {self._limit_mib} MiB that YARN "
-                    f"allows, and a job with a committing sink may need {COORDINATOR_MIB} MiB",
-                    hint="cancel a job, or start a cluster with a larger "
-                    "jobmanager.memory.process.size (-jm)",
-                )
-            self._grown_s.append(time.monotonic() + GROWTH_S)
+            while (used_mib := await self._used_mib(active_jobs)) + needed_mib > self._limit_mib:
+                if not self._recent:
+                    raise ClusterError(
+                        "the JobManager has no virtual memory left for another job",
+                        detail=f"its container uses or has reserved {used_mib} of the "
+                        f"{self._limit_mib} MiB that YARN allows, and the job's sources and sinks "
+                        f"may need {needed_mib} MiB there",
+                        hint="cancel a job, or start a cluster with a larger "
+                        "jobmanager.memory.process.size (-jm)",
+                    )
+                await asyncio.sleep(self._recent[-1][1] - time.monotonic())
+            self._recent.append((graph, time.monotonic() + GROWTH_S))
 
-    def _fits(self, used_mib: int, coordinators: int) -> bool:
-        return used_mib + coordinators * COORDINATOR_MIB <= self._limit_mib
+    async def _used_mib(self, active_jobs: ActiveJobs) -> int:
+        """Return the size of the container once its coordinator processes have grown."""
+        sizes_mib = await asyncio.to_thread(process_sizes_mib)
+        self._recent = [(graph, end_s) for graph, end_s in self._recent if end_s > time.monotonic()]
+        jobs = active_jobs()
+        pids = {graph.job_id: pid for graph, pid in jobs}
+        # A large library can grow as late as the first commit, and again after each restart.
+        growing = [graph for graph, _ in jobs if graph.coordinator_libraries_mib]
+        unstarted_mib: dict[str, int] = {}
+        for graph in [*growing, *[graph for graph, _ in self._recent]]:
+            if pid := pids.get(graph.job_id):
+                sizes_mib[pid] = max(sizes_mib.get(pid, 0), _needed_mib(graph))
+            else:
+                unstarted_mib[graph.job_id] = _needed_mib(graph)
+        return sum(sizes_mib.values()) + sum(unstarted_mib.values())
 
 
-def container_mib() -> int:
-    """Return the total virtual size of the processes in this container, including skein's JVM."""
+def _needed_mib(graph: JobGraph) -> int:
+    return COORDINATOR_MIB + graph.coordinator_libraries_mib
+
+
+def process_sizes_mib() -> dict[int, int]:
+    """Return the virtual size of each process in this container by ID, including skein's JVM."""
     mark = f"CONTAINER_ID={os.environ['CONTAINER_ID']}".encode()
-    pages = 0
+    sizes_mib = {}
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError, IndexError):  # the process has ended, or belongs to another user
             if mark in (process / "environ").read_bytes().split(b"\0"):
-                pages += int((process / "statm").read_text().split()[0])
-    return pages * os.sysconf("SC_PAGE_SIZE") >> 20
+                pages = int((process / "statm").read_text().split()[0])
+                sizes_mib[int(process.name)] = pages * os.sysconf("SC_PAGE_SIZE") >> 20
+    return sizes_mib

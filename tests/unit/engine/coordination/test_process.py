@@ -62,6 +62,8 @@ def test_file_descriptor_exhaustion_is_reported_to_job(tmp_path: Path) -> None:
 class Process:
     """A fake coordinator process that records the messages it receives."""
 
+    pid = 42
+
     def __init__(self, on_message: Any, on_end: Any) -> None:
         self.on_message, self.on_end = on_message, on_end
         self.heard: list[pb.ToSlot] = []

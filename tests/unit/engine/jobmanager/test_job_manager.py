@@ -17,7 +17,7 @@ from flowyarn.system.clock import SystemClock
 from flowyarn_engine.coordination.host import CoordinatorHost, OnEnd, OnMessage
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager import profiles
-from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.job_manager import ActiveJobs, JobManager
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import BlobSource, connect_in_process
@@ -114,6 +114,8 @@ class TaskManager:
 class Host:
     """A fake coordinator host that records the messages it receives."""
 
+    pid = 42
+
     def __init__(self, start: pb.StartSlot, say: OnMessage, end: OnEnd):
         self.start = start
         self.say = say
@@ -185,6 +187,26 @@ def test_job_runs_to_completion() -> None:
         assert len(manager.freed) == 2
         assert job_manager.overview().slots_available == 2
         assert job_manager.overview().jobs_finished == 1
+
+    with_job_manager(test)
+
+
+def test_admission_sees_the_coordinator_processes_of_unfinished_jobs() -> None:
+    async def test(job_manager: JobManager, hosts: list[Host]) -> None:
+        callbacks = []
+
+        async def admit(_: object, active_jobs: ActiveJobs) -> None:
+            callbacks.append(active_jobs)
+
+        job_manager._admit = admit
+        manager, job = TaskManager(job_manager), graph("source*1 -HASH-> sink*1", JOB)
+        job.vertices[0].operators[0].has_coordinator = True
+        await job_manager.submit(job, {})
+        await settle()
+        assert callbacks[0]() == [(job, Host.pid)]
+        manager.report(manager.task("sink"), pb.FAILED, pb.Failure(message="bad"))
+        await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
+        assert callbacks[0]() == []
 
     with_job_manager(test)
 

@@ -34,6 +34,11 @@ def needed_by(content: CheckpointMetadata) -> set[str]:
     return {file for subtask in subtasks for section in subtask.sections for file in section.shared}
 
 
+def prefix_of(checkpoint_id: int) -> str:
+    """Return the name prefix of the shared files that a checkpoint stores."""
+    return f"{checkpoint_id}."
+
+
 def name_of(file: str) -> str:
     """Return a shared file's name without its `<checkpoint>.<subtask>-` prefix.
 

@@ -29,7 +29,7 @@ from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.files import PRIVATE, Files
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint, superseded
-from flowyarn_engine.checkpoint.shared import SHARED, needed_by
+from flowyarn_engine.checkpoint.shared import SHARED, needed_by, prefix_of
 
 #: The name of the file that marks a checkpoint as complete.
 METADATA: Final = "_metadata"
@@ -173,7 +173,8 @@ class CheckpointStore:
     def remove_aborted(self, stored: Sequence[StoredCheckpoint]) -> None:
         """Delete aborted checkpoints before a restart, because a failing job may never `sweep`.
 
-        The newest directory stays, because it reserves the highest checkpoint ID.
+        The newest directory stays, because it reserves the highest checkpoint ID. Its shared files
+        stay too, because a delayed request to an object store can still complete that checkpoint.
 
         Args:
             stored: The result of `stored` after `take_over`.
@@ -181,15 +182,18 @@ class CheckpointStore:
         aborted = [entry.checkpoint_id for entry in stored[:-1] if not entry.complete]
         if aborted:
             self._delete(f"{CHECKPOINT}{checkpoint_id}" for checkpoint_id in aborted)
-            self._delete_unneeded(entry.checkpoint_id for entry in stored if entry.complete)
+            complete = [entry.checkpoint_id for entry in stored if entry.complete]
+            self._delete_unneeded(complete, tuple(map(prefix_of, aborted)))
 
-    def _delete_unneeded(self, retained_ids: Iterable[int]) -> None:
-        """Delete the shared files that no retained checkpoint refers to.
+    def _delete_unneeded(
+        self, retained_ids: Iterable[int], prefixes: tuple[str, ...] = ("",)
+    ) -> None:
+        """Delete the shared files with these name prefixes that no retained checkpoint refers to.
 
         This cannot delete files of a pending checkpoint, because the next checkpoint's directory is
         created only after this call.
         """
-        files = self._files.names(self._shared)
+        files = [file for file in self._files.names(self._shared) if file.startswith(prefixes)]
         if not files:
             return
         needed: set[str] = set()

@@ -102,11 +102,31 @@ def test_aborted_checkpoints_do_not_accumulate_in_a_restart_loop(
     storage.take(1)
     for number in range(2, 6):
         storage.ask(MakeDirectory(number, None))
-        (directory / "shared" / f"upload-{number}").touch()
+        (directory / "shared" / f"{number}.0-upload").touch()
         opened = storage.ask(OpenStorage(number, first=False))
         assert isinstance(opened, StorageOpened) and opened.next_id == number + 1
     assert sorted(path.name for path in directory.glob("chk-*")) == ["chk-1", "chk-5"]
-    assert not list(directory.glob("shared/*"))
+    # On an object store, a request that timed out can still complete checkpoint 5.
+    assert [path.name for path in directory.glob("shared/*")] == ["5.0-upload"]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_restart_keeps_the_shared_files_of_completed_checkpoints(
+    is_damaged: bool, open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage, directory = open_storage(), tmp_path / "all" / "job"
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(1)
+    for number in (2, 3):  # checkpoint 2 simulates a base whose deletion was interrupted
+        storage.ask(MakeDirectory(number, None))
+    (directory / "shared" / "2.0-upload").touch()
+    content = CheckpointMetadata(checkpoint_id=3)
+    content.operators.add().subtasks.add().sections.add(shared=["2.0-upload"])
+    storage.ask(PublishMetadata(3, content))
+    if is_damaged:
+        (directory / "chk-3" / "_metadata").write_bytes(b"")
+    assert isinstance(storage.ask(OpenStorage(2, first=False)), StorageOpened)
+    assert (directory / "shared" / "2.0-upload").exists()
 
 
 def test_checkpoints_are_deleted_when_subsumed_or_when_the_storage_is_closed(

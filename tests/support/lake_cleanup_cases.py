@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -12,11 +13,12 @@ from unittest import mock
 import pytest
 from iceberg import catalog_in, data_file, new_table
 
-from flowyarn.connectors.iceberg import append
+from flowyarn.connectors.iceberg import append, expiry
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.iceberg.compaction import compact_all
 from flowyarn.connectors.iceberg.sink import IcebergSink
+from flowyarn.errors import OutputError
 from flowyarn.io import filesystems as fs
 
 SINK = "a1-0f"
@@ -156,6 +158,57 @@ def test_cleanup_spares_a_commit_in_progress_and_other_sinks(loader: TableLoader
         append.append(table, SINK, [data_file(loader, SINK, 2, "ff")])
     assert _garbage(loader) == foreign
     assert len(foreign) == 4
+
+
+def test_cleanup_spares_the_snapshots_that_another_engine_is_expiring(loader: TableLoader) -> None:
+    """Spark commits first, and then reads the expired snapshots to find the unused files."""
+    table = loader.load()
+    for number in (1, 2, 3):
+        append.append(table, SINK, [data_file(loader, SINK, number)])
+    first, expired, _ = table.snapshots()
+    table.manage_snapshots().create_branch(first.snapshot_id, "audit").commit()
+    table.maintenance.expire_snapshots().by_id(expired.snapshot_id).commit()
+    _clean_up(loader)
+    assert _garbage(loader) == {expired.manifest_list}
+
+
+def test_forged_journal_deletes_nothing(loader: TableLoader) -> None:
+    table = loader.load()
+    append.append(table, SINK, [data_file(loader, SINK, 1)])
+    [live] = table.snapshots()
+    alias = live.manifest_list.replace("/metadata/", "/metadata//")
+    snapshots = [live, live.model_copy(update={"snapshot_id": 1, "manifest_list": alias})]
+    metadata = table.metadata.model_copy(update={"snapshots": snapshots})
+    forged = fs.join(table.location(), "metadata", "forged.metadata.json")
+    with fs.create(forged) as file:
+        file.write(metadata.model_dump_json().encode())
+    with fs.create(expiry._journal_path(table, SINK)) as file:
+        file.write(json.dumps([forged, [1]]).encode())
+    _clean_up(loader)
+    assert _garbage(loader) == {forged}
+
+
+def test_truncated_old_manifest_list_does_not_fail_the_cleanup(loader: TableLoader) -> None:
+    table = loader.load()
+    append.append(table, SINK, [data_file(loader, SINK, 1)])
+    file = data_file(loader, SINK, 2)
+    with _killed_at(1):
+        append.append(table.refresh(), SINK, [file])
+    append.append(table, SINK, [file])
+    fs.recreate(table.snapshots()[0].manifest_list).close()
+    _clean_up(loader)
+
+
+@pytest.mark.filterwarnings("ignore:Failed to delete old metadata")
+def test_snapshots_expire_without_permission_to_delete_files(loader: TableLoader) -> None:
+    def deny(path: str) -> None:
+        if fs.exists(path):
+            raise OutputError("access denied")
+
+    with mock.patch.object(fs, "remove", deny):
+        for number in range(1, 6):
+            assert not IcebergCommitter(loader).commit([data_file(loader, SINK, number)])
+    assert len(loader.load().snapshots()) == 1
 
 
 def test_directory_removal_spares_a_file_that_appears_after_the_listing(warehouse: str) -> None:

@@ -14,9 +14,10 @@ This module requires pyiceberg, so it is imported lazily.
 from __future__ import annotations
 
 import json
+import logging
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any, Final, Literal
@@ -25,6 +26,7 @@ import msgspec
 from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.manifest import ManifestFile
+from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.refs import MAIN_BRANCH, SnapshotRef, SnapshotRefType
@@ -45,6 +47,8 @@ from flowyarn.connectors.iceberg.scan import ancestors
 from flowyarn.connectors.lake.files import remove_empty_directories
 from flowyarn.errors import ConfigurationError
 from flowyarn.io import filesystems as fs
+
+logger = logging.getLogger(__name__)
 
 #: The maximum number of snapshots to expire in one run. The limit keeps runs short, because the
 #: next checkpoint's commit has to wait for them.
@@ -119,7 +123,8 @@ def expire(table: Table, retention: Retention, now_ms: int, sink_id: str = "") -
     """
     if not retention.is_enabled:
         return 0
-    resume_expiry(table, sink_id)
+    with best_effort("resume snapshot expiry", table):
+        resume_expiry(table, sink_id)
     metadata = table.metadata
     snapshots = {snapshot.snapshot_id: snapshot for snapshot in metadata.snapshots}
     refs = {
@@ -149,18 +154,27 @@ def expire(table: Table, retention: Retention, now_ms: int, sink_id: str = "") -
         RemoveSnapshotsUpdate.model_validate({"snapshot-ids": snapshot}) for snapshot in parts
     ]
     journal = _journal_path(table, sink_id)
-    lists = {snapshot.snapshot_id: snapshot.manifest_list for snapshot in expired}
-    with fs.recreate(journal) as file, fs.writing(journal):
-        fs.write_all(file, json.dumps(lists).encode())
+    with best_effort("write the expiry journal", table), fs.recreate(journal) as file:
+        fs.write_all(file, json.dumps([table.metadata_location, ids]).encode())
     try:
         with committing_as(sink_id):
             table._do_commit((*dropped, *removals), _unchanged(table))
     except CommitFailedException:
-        fs.remove(journal)
+        with best_effort("remove the expiry journal", table):
+            fs.remove(journal)
         raise
     _delete_files(table, expired, sink_id)
     fs.remove(journal)
     return len(expired)
+
+
+@contextmanager
+def best_effort(action: str, table: Table) -> Iterator[None]:
+    """Log and suppress the errors of work that only prevents or removes orphan files."""
+    try:
+        yield
+    except Exception as error:  # damaged Avro files and S3 clients raise many types
+        logger.warning("Cannot %s table=%s %r", action, ".".join(table.name()), error)
 
 
 def resume_expiry(table: Table, sink_id: str) -> None:
@@ -169,18 +183,21 @@ def resume_expiry(table: Table, sink_id: str) -> None:
     if not fs.exists(journal):
         return
     try:
-        lists: dict[int, str] = {}
-        # If the journal is incomplete, its commit was not sent.
-        with fs.open_input(journal) as file, fs.reading(journal), suppress(msgspec.DecodeError):
-            lists = msgspec.json.decode(file.read(), type=dict[int, str])
+        with fs.open_input(journal) as file, fs.reading(journal):
+            try:
+                location, ids = msgspec.json.decode(file.read(), type=tuple[str, set[int]])
+            except msgspec.DecodeError:
+                return  # the journal is incomplete
         # In metadata that is older than the journal, new snapshots would appear to have expired.
-        retained_ids = {snapshot.snapshot_id for snapshot in table.refresh().snapshots()}
-        expired = [
-            Snapshot.model_validate({"snapshot-id": snapshot_id, "manifest-list": path})
-            for snapshot_id, path in lists.items()
-            if snapshot_id not in retained_ids
-        ]
-        if expired and shows_all_references(table):
+        ids -= {snapshot.snapshot_id for snapshot in table.refresh().snapshots()}
+        # Writing a journal needs no access to the catalog. Take the paths to delete only from
+        # metadata that the catalog has committed.
+        if location not in [entry.metadata_file for entry in table.metadata.metadata_log]:
+            return
+        before = FromInputFile.table_metadata(table.io.new_input(location))
+        expired = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id in ids]
+        retention = Retention.of(table.properties, ".".join(table.name()))
+        if expired and retention.is_enabled and shows_all_references(table):
             _delete_files(table, expired, sink_id)
     finally:
         fs.remove(journal)  # a file that can never be deleted must not block later runs

@@ -4,6 +4,9 @@ A file is removed only if its name identifies the sink (see `ownership.py`), the
 reference it, and its commit can no longer succeed. The last condition protects the commits of
 another JobManager that runs the same job.
 
+Manifests that are older than the branch's history are left to the engine that expired their
+snapshots. That engine reads them after its commit, to find the unused data files.
+
 This module requires pyiceberg, so it is imported lazily.
 """
 
@@ -17,31 +20,41 @@ from pyiceberg.table import Table, TableProperties
 from pyiceberg.utils.properties import property_as_bool
 
 from flowyarn.connectors.iceberg import expiry
-from flowyarn.connectors.iceberg.append import committed_id
 from flowyarn.connectors.iceberg.ownership import Owner, uuid_digits
+from flowyarn.connectors.iceberg.scan import ancestors
 from flowyarn.io import filesystems as fs
 
 
-def remove_orphan_metadata(table: Table, sink_id: str) -> int:
+def remove_orphan_metadata(table: Table, sink_id: str, branch: str) -> int:
     """Delete a sink's unused manifests, manifest lists and metadata files, and return the count."""
-    expiry.resume_expiry(table, sink_id)  # needs the manifests that are deleted below
+    expiry.resume_expiry(table, sink_id)
     directory = table.location_provider().metadata_path
     names = fs.names(directory)
     table.refresh()  # the metadata must be newer than the listing
     if not expiry.shows_all_references(table):
         return 0
-    owner, last_id = (
-        Owner(table.metadata.table_uuid, sink_id),
-        committed_id(table.metadata, sink_id),
-    )
-    names = [name for name in names if owner.wrote(name, last_id)]
+    owner = Owner(table.metadata.table_uuid, sink_id)
+    decided = _decided_ids(table, owner, branch)
+    ids = {name: number for name in names if (number := owner.checkpoint_of(name)) is not None}
+    manifests = [name for name in ids if name.endswith(".avro") and ids[name] in decided]
     orphans = [
-        *_unused_manifests(table, [name for name in names if name.endswith(".avro")]),
-        *_unused_versions(table, [name for name in names if name.endswith(".metadata.json")]),
+        *_unused_manifests(table, manifests),
+        *_unused_versions(table, [name for name in ids if name.endswith(".metadata.json")]),
     ]
     for name in orphans:
         table.io.delete(fs.join(directory, name))
     return len(orphans)
+
+
+def _decided_ids(table: Table, owner: Owner, branch: str) -> range:
+    """Return the checkpoint IDs from the sink's first to its last commit in a branch's history."""
+    head = table.snapshot_by_name(branch)
+    ids = [
+        checkpoint_id
+        for snapshot in ([] if head is None else ancestors(table.metadata, head.snapshot_id))
+        if (checkpoint_id := owner.checkpoint_of(_name(snapshot.manifest_list))) is not None
+    ]
+    return range(min(ids), max(ids) + 1) if ids else range(0)
 
 
 def _name(path: str) -> str:

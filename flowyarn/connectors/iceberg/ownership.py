@@ -37,11 +37,11 @@ class Owner(NamedTuple):
         """Return a UUID for the files of one attempt to commit."""
         return UUID(f"{self.tag}{min(checkpoint_id, _OVERFLOW):010x}{secrets.token_hex(5)}")
 
-    def wrote(self, name: str, last_checkpoint_id: int) -> bool:
-        """Return whether the sink wrote a file, other than for a later checkpoint."""
+    def checkpoint_of(self, name: str) -> int | None:
+        """Return the checkpoint ID in a file's name, or None unless the sink stored an ID there."""
         digits = uuid_digits(name)
-        limit = min(last_checkpoint_id, _OVERFLOW - 1)
-        return digits.startswith(self.tag) and int(digits[12:22], 16) <= limit
+        checkpoint_id = int(digits[12:22], 16) if digits.startswith(self.tag) else None
+        return None if checkpoint_id == _OVERFLOW else checkpoint_id
 
 
 def uuid_digits(name: str) -> str:

@@ -22,7 +22,6 @@ from flowyarn.connectors.lake.upserts import UpsertWriter
 from flowyarn.connectors.lake.writer import NEW_COLUMNS_TRIES, LakeWriter, Layout
 from flowyarn.errors import (
     ConfigurationError,
-    FlowyarnError,
     OutputError,
     OutputTargetError,
 )
@@ -141,6 +140,7 @@ class IcebergSink(ReplaceableSink):
         self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
         from flowyarn.connectors.iceberg.append import committed_id, may_have_evicted_sinks
+        from flowyarn.connectors.iceberg.expiry import best_effort
         from flowyarn.connectors.iceberg.files import data_directory
         from flowyarn.connectors.iceberg.orphans import remove_orphan_metadata
 
@@ -154,11 +154,8 @@ class IcebergSink(ReplaceableSink):
         paths = {file.path for file in checkpointed}
         with fs.s3_settings(self.loader.catalog._s3):
             count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
-            try:
-                with translate_errors(f"cleaning up {self.loader}", OutputError):
-                    count += remove_orphan_metadata(table, sink_id) if last_id else 0
-            except FlowyarnError as error:  # the next cleanup finds the same files
-                logger.warning("Cannot remove orphan metadata table=%s %s", self.loader, error)
+            with best_effort("remove orphan metadata", table):
+                count += remove_orphan_metadata(table, sink_id, self.branch) if last_id else 0
         logger.info("Removed abandoned files count=%d table=%s", count, table.name())
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from flowyarn.common.serialization import BulkWriterFactory
@@ -35,6 +35,18 @@ _PROPERTIES: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     "orc.compression.strategy": ("compression_strategy", str.lower),
     "orc.row.index.stride": ("row_index_stride", int),
     "orc.stripe.size": ("stripe_size", int),
+}
+#: ORC writer property -> the converted values that PyArrow accepts, and their description. PyArrow
+#: checks them only when a task writes a file, and aborts the process if a block is too large.
+_VALID_VALUES: Final[dict[str, tuple[Container[object], str]]] = {
+    "orc.compress": (
+        ("zlib", "snappy", "lz4", "zstd", "uncompressed"),
+        "ZLIB, SNAPPY, LZ4, ZSTD or NONE",
+    ),
+    "orc.compress.size": (range(2**16, 2**23, 2**16), "a multiple of 65536 below 8 MiB"),
+    "orc.compression.strategy": (("speed", "compression"), "SPEED or COMPRESSION"),
+    "orc.row.index.stride": (range(1, 2**63), "a positive number of rows"),
+    "orc.stripe.size": (range(1, 2**63), "a positive number of bytes"),
 }
 
 
@@ -125,8 +137,8 @@ class OrcBulkWriters:
             A factory to pass to `FileSink.for_bulk_format`.
 
         Raises:
-            ConfigurationError: If a property is not supported or a numeric value is malformed, or
-                if a column contains TIME values.
+            ConfigurationError: If a property is not supported or its value is invalid, or if a
+                column contains TIME values.
         """
         return _OrcWriterFactory(row_type, _options(writer_properties))
 
@@ -147,6 +159,10 @@ def _options(properties: Any) -> dict[str, Any]:
             options[option] = convert(str(value))
         except ValueError as error:
             raise ConfigurationError(f"OrcBulkWriters: {name} cannot be {value!r}") from error
+        if name in _VALID_VALUES:
+            valid_values, description = _VALID_VALUES[name]
+            if options[option] not in valid_values:
+                raise ConfigurationError(f"{name} cannot be {value!r}", hint=f"use {description}")
     return options
 
 

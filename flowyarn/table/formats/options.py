@@ -222,7 +222,9 @@ ORC_WRITER_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
     ORC_COMPRESSION,
     ORC_STRIPE_SIZE,
     ConfigOption(
-        "compress.size", OptionType.INTEGER, description="Compression block size, in bytes."
+        "compress.size",
+        OptionType.INTEGER,
+        description="Compression block size, in bytes. Must be a multiple of 65,536 below 8 MiB.",
     ),
     ConfigOption(
         "compression.strategy",

@@ -61,6 +61,23 @@ def test_writer_properties_are_applied_and_validated():
         OrcBulkWriters.for_row_type(ROW_TYPE, Configuration({"orc.stripe.size": "large"}))
 
 
+@pytest.mark.parametrize(
+    ("name", "valid", "invalid"),
+    [
+        ("orc.compress", "zstd", "LZO"),
+        ("orc.compress.size", 65_536, 32_768),
+        ("orc.compress.size", 127 * 65_536, 128 * 65_536),
+        ("orc.compression.strategy", "COMPRESSION", "FAST"),
+        ("orc.row.index.stride", 1, 0),
+        ("orc.stripe.size", 1, 0),
+    ],
+)
+def test_value_that_pyarrow_cannot_use_is_rejected_before_writing(name, valid, invalid):
+    OrcBulkWriters.for_row_type(ROW_TYPE, {name: valid}).create(io.BytesIO(), None).finish()
+    with pytest.raises(ConfigurationError, match=f"{name} cannot be {invalid!r}"):
+        OrcBulkWriters.for_row_type(ROW_TYPE, {name: invalid})
+
+
 READING = Types.ROW_NAMED(["id", "temperature"], [Types.STRING(), Types.DOUBLE()])
 EXPECTED = [Row(id=f"s{i}", temperature=float(i)) for i in range(5000)]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from flowyarn.errors import SqlError
@@ -9,7 +10,7 @@ from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.session.insert_binder import InsertBinder
 from flowyarn.table.session.session import TableSession
 from flowyarn.table.session.sink_planning import Insertion, write
-from flowyarn.table.sql.nodes import Insert, Node
+from flowyarn.table.sql.nodes import Column, Insert, Node
 from flowyarn.table.sql.statements import parse_path, parse_statement
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.table_descriptor import TableDescriptor
@@ -78,13 +79,15 @@ class StatementSet:
 
         Args:
             target_path_or_descriptor: The path of a registered sink table, or a `TableDescriptor`
-                for the sink.
+                for the sink. A descriptor without physical columns gets the columns of `table`.
             table: The table whose rows are written.
             overwrite: Whether to replace the sink's existing data, as INSERT OVERWRITE does.
 
         Returns:
             This statement set.
         """
+        if isinstance(target_path_or_descriptor, TableDescriptor):
+            target_path_or_descriptor = _with_columns_of(table, target_path_or_descriptor)
         target, name = InsertBinder(self._session).named_target(target_path_or_descriptor)
         qualified_name = ""
         if isinstance(target_path_or_descriptor, str):
@@ -131,3 +134,14 @@ class StatementSet:
         insertions = list(self._insertions)
         self._insertions.clear()
         return self._session.insert(insertions, job_name)
+
+
+def _with_columns_of(table: Table, sink: TableDescriptor) -> TableDescriptor:
+    """Derive a sink's physical columns from its input, unless the sink declares any."""
+    schema, fields = sink.schema, table._relation.fields
+    if schema.physical_fields:
+        return sink
+    # The last input columns are written to the declared metadata columns.
+    count = max(len(fields) - len(schema.written_fields), 0)
+    columns = [Column(field.name, field.data_type) for field in fields[:count]]
+    return replace(sink, schema=replace(schema, columns=(*columns, *schema.columns)))

@@ -927,6 +927,7 @@ class Table(Queried):
 
         Args:
             table_path_or_descriptor: The path of a registered table, or a descriptor of the sink.
+                A descriptor without physical columns gets the columns of this table.
             overwrite: Whether to replace the existing data, like SQL's INSERT OVERWRITE.
 
         Returns:

@@ -6,6 +6,7 @@ import datetime
 from collections import Counter
 from collections.abc import Callable
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -602,3 +603,12 @@ def test_only_inner_lateral_join_supports_condition(parallelism: int) -> None:
     assert len(rows(table.left_outer_join_lateral(upto(table.n).alias("m"), lit(True)))) == 7
     with pytest.raises(SqlError, match="LEFT JOIN ... ON TRUE"):
         table.left_outer_join_lateral(upto(table.n).alias("m"), odd(col("m")))
+
+
+def test_sink_descriptor_without_schema_gets_the_columns_of_its_input(tmp_path: Path) -> None:
+    t_env = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
+    sink = TableDescriptor.for_connector("filesystem").option("path", str(tmp_path)).format("json")
+    rows = t_env.from_elements([(7, "ada", "uk")], ["id", "name", "country"])
+    rows.execute_insert(sink.partitioned_by("country").build()).wait()
+    [file] = (tmp_path / "country=uk").glob("part-*")
+    assert file.read_text() == '{"id":7,"name":"ada"}\n'

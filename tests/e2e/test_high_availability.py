@@ -47,7 +47,10 @@ def test_job_recovers_after_job_manager_application_master_or_yarn_app_is_killed
     ledger.make_progress()
 
     task_manager = ledger.process(TASK_MANAGER)
+    scratch = Path(f"/proc/{ledger.process(JVM).pid}/cwd/jobmanager-tmp")
+    [coordinator_files] = scratch.glob("flowyarn-coordinators-*")
     ledger.survive(JOB_MANAGER)
+    assert not coordinator_files.exists()
     assert ledger.process(TASK_MANAGER) == task_manager
     assert len(user.hadoop.attempts(first)) == 1
     assert "JobManager was restarted once" in succeeded(user.flow("list", "-yid", first))

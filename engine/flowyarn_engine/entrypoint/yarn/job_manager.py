@@ -246,15 +246,13 @@ class _Attempt:
             if result is not None:
                 logger.info("The job already terminated in an earlier attempt")
                 return outcome_of_result(result)
-        for leftover in self._container.directory.glob("blobs-*"):
-            shutil.rmtree(leftover, ignore_errors=True)
-        launcher = ProcessLauncher(
-            sys.executable, coordinator_sinks, str(self._container.directory)
-        )
+        # A killed JobManager in this container leaves its blobs and its coordinators' files behind.
+        scratch = self._container.directory / "jobmanager-tmp"
+        await asyncio.to_thread(shutil.rmtree, scratch, ignore_errors=True)
+        scratch.mkdir(mode=0o700, exist_ok=True)
+        launcher = ProcessLauncher(sys.executable, coordinator_sinks, str(scratch))
         try:
-            with tempfile.TemporaryDirectory(
-                prefix="blobs-", dir=self._container.directory
-            ) as blobs:
+            with tempfile.TemporaryDirectory(prefix="blobs-", dir=scratch) as blobs:
                 return await self._serve(launcher, Path(blobs))
         finally:
             await launcher.close()

@@ -370,7 +370,10 @@ def effective_options(
 def ignored_option_reason(key: str, value: str) -> str | None:
     """Return the reason why a program's option is ignored, or `None` if it is not ignored."""
     from flowyarn.config.check import find, harmless_option_reason, misspelled_fault_tolerance_key
+    from flowyarn.config.ignored import EXCEPTIONS
 
+    if key in EXCEPTIONS:
+        return None
     option = find(key)
     if option is None and (reason := harmless_option_reason(key, value)):
         return reason

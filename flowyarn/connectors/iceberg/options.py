@@ -233,7 +233,7 @@ _WRITE_PROPERTIES: ConfigOption[str | None] = ConfigOption(
     "write.*",
     description="Iceberg table properties for writing, which are stored in the table if the "
     "connector creates it. If the table already exists, the sink uses these values instead of the "
-    "stored properties.",
+    "stored properties, except for file locations and the cleanup of metadata files.",
 )
 _HISTORY_PROPERTIES: ConfigOption[str | None] = ConfigOption(
     "history.*",

@@ -50,9 +50,9 @@ DROP_SLOT: ConfigOption[bool] = ConfigOption(
     "debezium.slot.drop.on.stop",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether to drop the replication slot when the job is canceled or fails. If the "
-    "job retains its last checkpoint, the replication slot is not dropped, because restoring that "
-    "checkpoint requires it.",
+    description="Whether to drop the replication slot when the job is canceled or fails after a "
+    "completed checkpoint. If the job retains its last checkpoint, the replication slot is not "
+    "dropped, because restoring that checkpoint requires it.",
 )
 PUBLICATION: ConfigOption[str | None] = ConfigOption(
     "debezium.publication.name",

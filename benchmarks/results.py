@@ -10,7 +10,8 @@ from pathlib import Path
 
 FLOWYARN, FLINK, PYFLINK, BYTEWAX, DUCKDB = "flowyarn", "Flink", "PyFlink", "Bytewax", "DuckDB"
 SYSTEMS = (FLOWYARN, FLINK, PYFLINK, BYTEWAX, DUCKDB)
-BASELINE = "baseline"
+#: The yardsticks that are not stream processors: an earlier commit, and direct calls of a model.
+BASELINE, LIBRARY = "baseline", "library"
 #: The start of the error of a series whose output differs from the reference.
 WRONG = "wrong: "
 #: The error of a series whose job cannot process a steady rate. It is a loss, but not a failure.
@@ -22,6 +23,7 @@ REGRESSION_RATIO = 1.05
 SECTIONS = (
     "regression",
     "production",
+    "models",
     "datastream",
     "nexmark",
     "sql-flat",

@@ -20,6 +20,7 @@ from benchmarks.results import (
     DUCKDB,
     FLINK,
     FLOWYARN,
+    LIBRARY,
     OVERLOADED,
     PYFLINK,
     REGRESSION_RATIO,
@@ -65,6 +66,7 @@ _LAYOUTS = {
         (FLINK, PYFLINK, BYTEWAX),
         {"cpu": _PER_RECORD, "cores": "cores", "p99": "ms", "memory": "MiB"},
     ),
+    "models": _Layout("Model inference", (PYFLINK,), {"cpu": "µs per row"}, False),
     "datastream": _Layout(
         "Lambdas on files", (PYFLINK, BYTEWAX, FLINK), {"cpu": _PER_RECORD, "wall": _PER_RECORD}
     ),
@@ -87,6 +89,13 @@ _PRODUCTION_COLUMNS = {
     "p99 latency at 1,000/s (ms)": ("1,000 records/s", "p99"),
     "p99 latency at 20,000/s (ms)": ("20,000 records/s", "p99"),
     "Memory at 1,000/s (MiB)": ("1,000 records/s", "memory"),
+}
+#: The system and the end of the case name of each column in the overview of the `models` section.
+_MODEL_COLUMNS = {
+    "Direct library calls": (LIBRARY, ""),
+    "flowyarn, `ML_PREDICT`": (FLOWYARN, ", ML_PREDICT"),
+    "flowyarn, pandas function": (FLOWYARN, ", pandas"),
+    "PyFlink, pandas function": (PYFLINK, ", pandas"),
 }
 
 
@@ -126,8 +135,9 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
     }
     fields.setdefault("regression", "This run did not include a baseline.")
     production = _production_overview(sections["production"])
+    overviews = {"production": production, "models": _models_overview(sections["models"])}
+    fields |= {f"{name}_overview": overview for name, overview in overviews.items()}
     fields |= {
-        "production_overview": production,
         "provenance": _provenance(list(sections.values())),
         "summary": summary,
         "losses": _losses(comparisons, sections),
@@ -136,8 +146,8 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
     template = Template(Path(__file__).with_name("template.md").read_text())
     files = {
         PAGE: template.substitute(fields),
-        README: _with_blocks(root / README, production=production, files=_highlight(cpu)),
-        COMPARISON: _with_blocks(root / COMPARISON, production=production, summary=summary),
+        README: _with_blocks(root / README, **overviews, files=_highlight(cpu)),
+        COMPARISON: _with_blocks(root / COMPARISON, **overviews, summary=summary),
         **{CHARTS / f"{name}.svg": svg for name, svg in _charts(cpu)},
     }
     for path, text in files.items():
@@ -153,6 +163,8 @@ def tables(name: str, section: Section) -> str:
         metrics = ("p50", "p99", "cores")
         rows = [[s.case, *(_cell(s, metric) for metric in metrics)] for s in section.series]
         return _table(["Rate", "Median (ms)", "99th percentile (ms)", "Cores in use"], rows)
+    if name == "models":
+        return _models(section)
     if name not in _LAYOUTS:
         rows = [
             [series.case, series.system, metric, _cell(series, metric)]
@@ -208,6 +220,53 @@ def _production_overview(section: Section) -> str:
     return "\n\n".join([textwrap.fill(text, 100), table, textwrap.fill(note, 100)])
 
 
+def _models_overview(section: Section) -> str:
+    """Return sentences that compare `ML_PREDICT` with direct calls, and a table of the medians."""
+    models = [series.case for series in section.series if series.system == LIBRARY]
+    rows = [
+        [model]
+        + [_median(section.find(model + end, system)) for system, end in _MODEL_COLUMNS.values()]
+        for model in models
+    ]
+    predictions = (section.find(f"{model}, ML_PREDICT", FLOWYARN) for model in models)
+    ratios = [ratio for series in predictions if series and (ratio := series.median("ratio"))]
+    sentences = []
+    if ratios:
+        sentences.append(
+            f"A job with `ML_PREDICT` needs {_range(ratios)} times the CPU of a script that calls "
+            "the model's library directly."
+        )
+    sentences += [
+        f"Between two Kafka topics, its p99 latency is {_number(p99_ms)} ms ({series.case})."
+        for series in section.series
+        if (p99_ms := series.median("p99"))
+    ]
+    table = _table(["CPU per row (µs)", *_MODEL_COLUMNS], rows)
+    return f"{textwrap.fill(' '.join(sentences), 100)}\n\n{table}"
+
+
+def _models(section: Section) -> str:
+    """Return a table of the CPU time on a backlog, and a table of the other measurements."""
+    backlog = [
+        [series.case, series.system, _cell(series, "cpu")]
+        + [_cell(series if "ratio" in series.values else None, "ratio")]
+        for series in section.series
+        if "cpu" in series.values
+    ]
+    others = [
+        [series.case, "p99 latency (ms)" if metric == "p99" else metric, _cell(series, metric)]
+        for series in section.series
+        if "cpu" not in series.values
+        for metric in series.values
+    ]
+    parts = [
+        _table(["Case", "System", "CPU time (µs per row)", "Ratio to the library"], backlog),
+        _table(["Case", "Metric", "flowyarn"], others),
+        _inputs(section, [FLOWYARN, PYFLINK]),
+    ]
+    return "\n\n".join(parts)
+
+
 def _overloaded_cases(section: Section, peer: str) -> list[str]:
     """Return the cases with a rate that the peer sustains and flowyarn does not."""
     return [
@@ -229,6 +288,11 @@ def _median_cell(section: Section, case: str, system: str, metric: str) -> str:
     best = min(filter(None, (s.median(metric) for s in section.series if s.case == case)))
     is_bold = median == best and metric in ("cpu", "cores")
     return f"**{_number(median)}**" if is_bold else _number(median)
+
+
+def _median(series: Series | None) -> str:
+    median = series and series.median("cpu")
+    return _number(median) if median else _cell(series, "cpu")
 
 
 def _range(ratios: Collection[float]) -> str:

@@ -49,6 +49,20 @@ def _production(own_cost: float, flink_cost: float) -> Section:
     return _section(*series)
 
 
+def _models() -> Section:
+    """Return results in which flowyarn beats PyFlink with one model, and loses with the other."""
+    series = [Series("Forest, 1,000 rows/s", "flowyarn", {"calls per second": [20], "p99": [170]})]
+    for model, own_us, peer_us in (("Forest", 12, 20), ("Embedding", 15, 12)):
+        series.append(Series(model, "library", {"cpu": [10]}))
+        for api, system, us in (
+            ("ML_PREDICT", "flowyarn", own_us + 1),
+            ("pandas", "flowyarn", own_us),
+            ("pandas", "PyFlink", peer_us),
+        ):
+            series.append(Series(f"{model}, {api}", system, {"cpu": [us], "ratio": [us / 10]}))
+    return _section(*series)
+
+
 @pytest.fixture
 def sections() -> dict[str, Section]:
     """Results in which flowyarn needs half as long as Flink, and 1/20 as long as PyFlink."""
@@ -57,7 +71,7 @@ def sections() -> dict[str, Section]:
         _series(case, system, cost) for case in ("q1", "q2") for system, cost in costs.items()
     ]
     special = {"regression": _regression([1], [1]), "production": _production(60, 10)}
-    return {name: _section(*series) for name in SECTIONS} | special
+    return {name: _section(*series) for name in SECTIONS} | special | {"models": _models()}
 
 
 @pytest.fixture
@@ -109,6 +123,20 @@ def test_pages_lead_with_the_production_jobs(sections: dict[str, Section], root:
     assert "| Flink | Memory | 1 of 1 | join, 1,000 records/s (6.0×) |" in text
     assert "| Flink | p99 latency | 1 of 2 | join, 20,000 records/s (cannot keep up) |" in text
     assert failures(sections) == []
+
+
+def test_pages_compare_models_with_their_libraries(
+    sections: dict[str, Section], root: Path
+) -> None:
+    page.render(sections, root)
+    for path in (page.README, page.COMPARISON, page.PAGE):
+        text = " ".join((root / path).read_text().split())
+        assert "`ML_PREDICT` needs 1.3 to 1.6 times the CPU of a script" in text
+        assert "p99 latency is 170 ms (Forest, 1,000 rows/s)" in text
+        assert "| Forest | 10.0 | 13.0 | 12.0 | 20.0 |" in text
+    assert "| Model inference | PyFlink | CPU time | 1 of 2 | Embedding, pandas (1.2×) |" in text
+    assert "| Forest | library | 10.0 | – |" in text
+    assert "| Forest, 1,000 rows/s | calls per second | 20.0 |" in text
 
 
 def test_wrong_result_is_reported_and_excluded(sections: dict[str, Section], root: Path) -> None:

@@ -31,18 +31,19 @@ from processes import await_condition
 
 from benchmarks import ROOT, measure, systems
 from benchmarks.options import Options
-from benchmarks.results import FLOWYARN, PYFLINK, WRONG, BenchmarkError, Section, Series
+from benchmarks.results import FLOWYARN, LIBRARY, PYFLINK, WRONG, BenchmarkError, Section, Series
 from benchmarks.suites.production.contenders import stop
 
 _JOBS = Path(__file__).with_name("jobs")
 _PYTHON = str(systems.PEERS / ".venv-models" / "bin" / "python")
 _FLOW = str(ROOT / ".venv" / "bin" / "flow")
-_LIBRARY = "library"
+_TITLES = {"forest": "Random forest", "embedding": "Text embedding"}
 _APIS = ("pandas", "arrow", "map_batches", "ML_PREDICT")
 _RATE, _WARM_UP_S, _ROUND_S = 1_000, 5, 10
 _WORDS = "the parcel arrived late but support was quick and I would order this lamp again"
 
-_CPU, _RATIO, _P99 = "CPU per row (µs)", "ratio to the library", "p99 latency (ms)"
+#: Microseconds per row, their ratio to the library's, and milliseconds.
+_CPU, _RATIO, _P99 = "cpu", "ratio", "p99"
 _CALLS, _ROWS = "calls per second", "rows per second"
 _MAXIMUMS, _MIN_ROWS_PER_S = {_RATIO: 1.5, _CALLS: 25, _P99: 300}, 400
 
@@ -55,7 +56,7 @@ class _Request:
     input: str
     rows: int
     batch_size: int
-    api: str = _LIBRARY
+    api: str = LIBRARY
     kills: bool = False
     kafka: Sequence[str] = ()
 
@@ -119,7 +120,7 @@ def _job(request: _Request, system: str) -> Iterator[tuple[Path, list[str], dict
             "restart-strategy.type": "fixed-delay" if request.kills else "none",
         }
         environ = {"OMP_NUM_THREADS": "1"}
-        command = [_PYTHON] if system == _LIBRARY else [_PYTHON, _FLOW, "run"]
+        command = [_PYTHON] if system == LIBRARY else [_PYTHON, _FLOW, "run"]
         if system == PYFLINK:
             command = [systems.PYFLINK_PYTHON]
             environ |= systems.FLINK_ENVIRON | systems.pyflink_environ()
@@ -141,7 +142,7 @@ def _bounded(request: _Request, system: str) -> tuple[Any, float, float]:
     """Run a job, and return its predictions, its CPU microseconds per row and its row rate."""
     with _job(request, system) as (directory, command, environ):
         measure.run(command, **environ)
-        if system == _LIBRARY:
+        if system == LIBRARY:
             results = np.load(directory / "results.npy")
         else:
             parts = [path.read_bytes() for path in directory.glob("output/part-*")]
@@ -173,14 +174,15 @@ def _check(series: Series, results: Any, expected: Any) -> None:
 
 
 def _backlog(request: _Request, apis: Sequence[str], options: Options) -> list[Series]:
-    library = Series(request.model, _LIBRARY, {_CPU: []}, request.rows)
+    title = _TITLES[request.model]
+    library = Series(title, LIBRARY, {_CPU: []}, request.rows)
     jobs = [
-        (api, Series(f"{request.model}, {api}", system, {_CPU: [], _RATIO: []}, request.rows))
+        (api, Series(f"{title}, {api}", system, {_CPU: [], _RATIO: []}, request.rows))
         for system in options.included(FLOWYARN, PYFLINK)
         for api in (apis if system == FLOWYARN else ["pandas"])
     ]
     for _ in range(options.rounds):
-        expected, library_us, _ = _bounded(request, _LIBRARY)
+        expected, library_us, _ = _bounded(request, LIBRARY)
         library.values[_CPU].append(library_us)
         for api, series in jobs:
             results, us, _ = _bounded(replace(request, api=api), series.system)
@@ -191,11 +193,12 @@ def _backlog(request: _Request, apis: Sequence[str], options: Options) -> list[S
 
 
 def _expected(request: _Request) -> Any:
-    return _bounded(replace(request, batch_size=request.rows // 5), _LIBRARY)[0]
+    return _bounded(replace(request, batch_size=request.rows // 5), LIBRARY)[0]
 
 
 def _async(request: _Request, rounds: int) -> Series:
-    series, expected = Series("async", FLOWYARN, {_ROWS: []}, request.rows), _expected(request)
+    series = Series("Async function", FLOWYARN, {_ROWS: []}, request.rows)
+    expected = _expected(request)
     for _ in range(rounds):
         results, _, rate = _bounded(replace(request, api="async"), FLOWYARN)
         _check(series, results, expected)
@@ -206,7 +209,7 @@ def _async(request: _Request, rounds: int) -> Series:
 def _killed(request: _Request, apis: Sequence[str]) -> Iterator[Series]:
     expected = _expected(request)
     for api in apis:
-        series = Series(f"killed slot, {api}", FLOWYARN, {"exact rows": [request.rows]})
+        series = Series(f"Killed slot, {api}", FLOWYARN, {"exact rows": [request.rows]})
         _check(series, _bounded(replace(request, api=api, kills=True), FLOWYARN)[0], expected)
         yield series
 
@@ -232,7 +235,8 @@ def _steady(request: _Request) -> Series:
                 stop(process)
             calls_s = [call[0] - start_s for call in _calls(directory)]
         messages = broker.read(sink)
-    series = Series(f"forest, {_RATE:,} rows/s", FLOWYARN, {_CALLS: [], _P99: []}, len(lines))
+    case = f"{_TITLES[request.model]}, {_RATE:,} rows/s"
+    series = Series(case, FLOWYARN, {_CALLS: [], _P99: []}, len(lines))
     _check(series, _predictions([message.value() for message in messages], len(lines)), expected)
     # From the scheduled time, so that a stalled producer cannot hide a delay.
     appended_s = {

@@ -28,7 +28,10 @@ def jvm_locale_variables(user_name: str) -> dict[str, str]:
     The path of a container's directory includes the user's name. In the C locale, Java cannot load
     classes from a path with non-ASCII characters.
     """
-    return {} if user_name.isascii() else {"LANG": os.environ.get("LANG") or "C.UTF-8"}
+    if user_name.isascii():
+        return {}
+    language = os.environ.get("LANG", "")
+    return {"LANG": "C.UTF-8" if language in ("", "C", "POSIX") else language}
 
 
 def restore_locale_variables() -> None:

@@ -65,13 +65,15 @@ def test_shells_and_python_map_the_archive_only_in_the_users_locale(
 
 
 @pytest.mark.external
-@pytest.mark.parametrize("user_name", ["miller", "m\xfcller"])
+@pytest.mark.parametrize(
+    ("user_name", "language"), [("miller", ""), ("m\xfcller", ""), ("m\xfcller", "C")]
+)
 def test_jvm_can_use_the_container_directory_of_any_user(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, user_name: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, user_name: str, language: str
 ) -> None:
     if not (java := shutil.which("java")):
         pytest.skip("needs Java")
-    monkeypatch.delenv("LANG", raising=False)
+    monkeypatch.setenv("LANG", language)
     (directory := tmp_path / user_name).mkdir()
     environ = master_variables(jvm_locale_variables(user_name))
     assert (environ.get("LC_ALL") == "C") == user_name.isascii()

@@ -126,6 +126,14 @@ class JdbcTable(Connector):
                 lookup_options.EXPIRE_AFTER_WRITE.key: options[OLD_CACHE_TTL.key],
                 lookup_options.CACHE_MISSING_KEY.key: str(table.option(OLD_CACHE_MISSING_KEY)),
             }
+        elif kind != "NONE" and ttl is not None:
+            # As in Flink, the newer options take precedence.
+            logger.warning(
+                "Ignoring '%s' and '%s' of the table %s; remove 'lookup.cache' to apply them",
+                OLD_CACHE_MAX_ROWS.key,
+                OLD_CACHE_TTL.key,
+                table.option(TABLE_NAME),
+            )
         return super().lookup_settings(replace(table, options=options))
 
     # --------------------------------------------------------------------------------- reading

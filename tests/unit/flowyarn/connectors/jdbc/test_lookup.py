@@ -121,6 +121,15 @@ def test_lookup_options_of_earlier_versions_select_the_same_cache(
     assert JdbcTable().lookup_settings(table).cache == cache
 
 
+@pytest.mark.parametrize("kind", ["NONE", "PARTIAL"])
+def test_legacy_cache_options_are_not_ignored_silently(
+    kind: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    options = {"table-name": "people", "lookup.cache": kind, **LEGACY}
+    JdbcTable().lookup_settings(TableDescriptor("jdbc", options=options))
+    assert ("Ignoring 'lookup.cache.max-rows'" in caplog.text) == (kind == "PARTIAL")
+
+
 @pytest.mark.slow
 def test_lookup_finds_a_row_that_the_sink_has_written(path: Path, lookup: Lookups) -> None:
     tables = TableEnvironment.create()

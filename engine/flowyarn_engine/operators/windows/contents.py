@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.datastream.functions import AggregateFunction
 from flowyarn.records.values import defensive_copy, no_copy
-from flowyarn_engine.keys.validation import normalize_record_key
+from flowyarn_engine.keys.validation import PLAIN_KEYS, normalize_record_key
 from flowyarn_engine.operators.aggregates.results import AggregateResults
 from flowyarn_engine.operators.functions.function_operator import reducer
 from flowyarn_engine.state.table import StateTable
@@ -163,7 +163,7 @@ class Reduced(Contents):
                 before = get(key)
             except TypeError:
                 before = None  # the key is not hashable, most likely a list
-            if before is None:
+            if before is None and type(key) not in PLAIN_KEYS:
                 # The key may be a part of the record, which the function may mutate.
                 key = normalize_record_key(defensive_copy(key), row)
                 before = get(key)

@@ -243,7 +243,7 @@ def main() -> int:
     if arguments.suites:
         return _run(arguments.suites, arguments)
     for name, suite in SUITES.items():
-        print(f"{name:12} {suite.summary}")
+        print(f"{name:20} {suite.summary}")
     return 0
 
 

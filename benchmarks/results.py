@@ -19,10 +19,11 @@ OVERLOADED = "cannot keep up"
 #: A job has regressed if it needs at least this multiple of the baseline's CPU time.
 REGRESSION_RATIO = 1.05
 
-#: The suites on the benchmark page, in the order of measurement. Only `regression` is optional.
+#: The suites on the benchmark page, in the order of measurement.
 SECTIONS = (
     "regression",
     "production",
+    "production-variants",
     "models",
     "datastream",
     "nexmark",
@@ -37,6 +38,8 @@ SECTIONS = (
     "startup",
     "yarn",
 )
+#: The sections without which the page can be written.
+OPTIONAL_SECTIONS = ("regression", "production-variants")
 
 
 class BenchmarkError(Exception):
@@ -160,7 +163,7 @@ def failures(sections: Mapping[str, Section]) -> list[str]:
 
 def check_publishable(sections: Mapping[str, Section], allow_dirty: bool = False) -> None:
     """Raise `BenchmarkError` unless every section was measured with a clean tree."""
-    if missing := [name for name in SECTIONS if name not in sections and name != "regression"]:
+    if missing := [name for name in SECTIONS if name not in (*sections, *OPTIONAL_SECTIONS)]:
         raise BenchmarkError(f"sections have no results: {', '.join(missing)}")
     dirty = [name for name, section in sections.items() if section.is_dirty]
     if dirty and not allow_dirty:

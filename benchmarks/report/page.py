@@ -21,6 +21,7 @@ from benchmarks.results import (
     FLINK,
     FLOWYARN,
     LIBRARY,
+    OPTIONAL_SECTIONS,
     OVERLOADED,
     PYFLINK,
     REGRESSION_RATIO,
@@ -65,6 +66,9 @@ _LAYOUTS = {
         "Kafka-to-Kafka jobs",
         (FLINK, PYFLINK, BYTEWAX),
         {"cpu": _PER_RECORD, "cores": "cores", "p99": "ms", "memory": "MiB"},
+    ),
+    "production-variants": _Layout(
+        "Kafka-to-Kafka variants", (FLINK,), {"cpu": _PER_RECORD}, False
     ),
     "models": _Layout("Model inference", (PYFLINK,), {"cpu": "µs per row"}, False),
     "datastream": _Layout(
@@ -133,7 +137,8 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
         name.replace("-", "_"): f"{tables(name, section)}\n\n{_origin(section)}"
         for name, section in sections.items()
     }
-    fields.setdefault("regression", "This run did not include a baseline.")
+    for name in OPTIONAL_SECTIONS:
+        fields.setdefault(name.replace("-", "_"), f"The suite `{name}` has no published results.")
     production = _production_overview(sections["production"])
     overviews = {"production": production, "models": _models_overview(sections["models"])}
     fields |= {f"{name}_overview": overview for name, overview in overviews.items()}
@@ -183,7 +188,7 @@ def _comparisons(sections: Mapping[str, Section]) -> Iterator[_Comparison]:
     for name, layout in _LAYOUTS.items():
         for peer in layout.peers:
             for metric in layout.units:
-                if ratios := sections[name].ratios(peer, metric):
+                if name in sections and (ratios := sections[name].ratios(peer, metric)):
                     yield _Comparison(name, peer, metric, ratios)
 
 
@@ -329,6 +334,7 @@ def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section])
     errors = [
         f"- {layout.title}, {series.case}: {series.system} {_error_text(series.error)}."
         for name, layout in _LAYOUTS.items()
+        if name in sections
         for series in sections[name].series
         if series.error
     ]

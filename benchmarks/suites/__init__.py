@@ -23,6 +23,12 @@ class Suite(NamedTuple):
 
 SUITES = {
     "production": Suite("production", "CPU time, latency and memory of Kafka-to-Kafka jobs"),
+    "production-variants": Suite(
+        "production",
+        "CPU time of those jobs with more slots, transactions or TLS",
+        3,
+        ("variants",),
+    ),
     "datastream": Suite("datastream", "CPU time of small DataStream jobs on files"),
     "nexmark": Suite("nexmark", "CPU time of Nexmark in the DataStream API"),
     "sql-flat": Suite("nexmark_sql", "CPU time of Nexmark SQL on three tables", 3, ("flat",)),

@@ -122,9 +122,10 @@ for _case in ("functions", "json"):
     _JOBS[f"{_case}-tls"] = replace(_compared, variant="with TLS and LZ4", is_secure=True)
 
 
-def run(options: Options) -> Iterator[Series]:
-    """Measure each job on a backlog and at each steady rate."""
-    for case in options.cases(_JOBS):
+def run(options: Options, selection: str = "jobs") -> Iterator[Series]:
+    """Measure the "jobs" on a backlog and at each steady rate, or their "variants" on a backlog."""
+    variants = [case for case in _JOBS if case not in _MAIN_CASES]
+    for case in options.cases(variants if selection == "variants" else _MAIN_CASES):
         job = _JOBS[case]
         if not (names := options.included(*job.systems)):
             continue
@@ -136,7 +137,7 @@ def run(options: Options) -> Iterator[Series]:
             yield from trial.measure(running)
 
 
-def missed_targets(section: Section) -> Iterator[str]:
+def missed_targets(section: Section, *_: str) -> Iterator[str]:
     """Yield each measured job that needs too much CPU or whose latency is too high."""
     cpu_ratios, core_ratios = section.ratios(FLINK, "cpu"), section.ratios(FLINK, "cores")
 

@@ -104,7 +104,8 @@ VAR_LEN: ConfigOption[bool] = ConfigOption(
     OptionType.BOOLEAN,
     default=False,
     description="Whether VARCHAR and VARBINARY values vary in length. If `true`, each value has a "
-    "random length of at least 1 and less than `fields.#.length`.",
+    "random length of at least 1 and less than `fields.#.length`. Has no effect if "
+    "`fields.#.length` is less than 2.",
 )
 START: ConfigOption[int | None] = ConfigOption(
     "fields.#.start",

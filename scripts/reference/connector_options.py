@@ -50,7 +50,7 @@ The Status column compares each option with Apache Flink 1.20 and its connectors
 | Supported | The option has the same meaning as in Flink. |
 | Differs | The option is supported, with the difference or limit that its description states. |
 | No effect | The option cannot change a result. A non-default value is ignored with a warning. |
-| Rejected | Setting the option is an error. The description names an alternative. |
+| Rejected | Setting the option is an error. The description names an alternative if one exists. |
 | Extension | The option exists only in flowyarn. |
 
 ## Common options

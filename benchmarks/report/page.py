@@ -61,6 +61,8 @@ _METRICS = {
     "memory": "Memory",
 }
 _PER_RECORD = "µs per record"
+#: The smallest loss that the README lists. The rounds of one case often differ by this much.
+_NOTABLE_RATIO = 1.2
 _LAYOUTS = {
     "production": _Layout(
         "Kafka-to-Kafka jobs",
@@ -151,7 +153,9 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
     template = Template(Path(__file__).with_name("template.md").read_text())
     files = {
         PAGE: template.substitute(fields),
-        README: _with_blocks(root / README, **overviews, files=_highlight(cpu)),
+        README: _with_blocks(
+            root / README, **overviews, files=_highlight(cpu), losses=_notable_losses(comparisons)
+        ),
         COMPARISON: _with_blocks(root / COMPARISON, **overviews, summary=summary),
         **{CHARTS / f"{name}.svg": svg for name, svg in _charts(cpu)},
     }
@@ -341,6 +345,22 @@ def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section])
     if errors:
         parts += ["These cases are excluded from all ratios and means:", "\n".join(errors)]
     return "\n\n".join(parts)
+
+
+def _notable_losses(comparisons: Sequence[_Comparison]) -> str:
+    """Return the README's table, which has the largest loss of each comparison."""
+    rows = [
+        [c.title, c.worst_first[0], _METRICS[c.metric], f"{factor(ratio)} times {c.peer}'s"]
+        for c in comparisons
+        if (ratio := max(c.ratios.values())) >= _NOTABLE_RATIO
+        # The wall time of a backlog repeats the loss in CPU time.
+        if not (c.metric == "wall" and _LAYOUTS[c.section].is_throughput)
+    ]
+    text = (
+        "The table has the worst case of each comparison that flowyarn loses by "
+        f"{_NOTABLE_RATIO - 1:.0%} or more."
+    )
+    return f"{text}\n\n{_table(['Benchmark', 'Worst case', 'Metric', 'flowyarn'], rows)}"
 
 
 def _highlight(comparisons: Sequence[_Comparison]) -> str:

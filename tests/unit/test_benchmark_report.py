@@ -100,6 +100,8 @@ def test_results_appear_in_page_chart_and_readme(sections: dict[str, Section], r
     assert "| q5 | 8.00 (7.00–90.0) | 1.00 | **8.00** |" in text
     readme = " ".join((root / page.README).read_text().split())
     assert "PyFlink needs 20 times as much CPU" in readme
+    assert "| Nexmark SQL, Kafka | q5 | CPU time | 8.0 times Flink's |" in readme
+    assert "| Nexmark DataStream |" not in readme  # no case is lost
     assert "0.5 times the CPU of Flink's Java API (0.5 times for the worst query)" in readme
     overview = ElementTree.parse(root / page.CHARTS / "overview.svg")
     axis = overview.findall("{*}path[@class='mark']")[-1]

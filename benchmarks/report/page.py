@@ -150,12 +150,11 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
         "losses": _losses(comparisons, sections),
         "conditions": _conditions(sections),
     }
+    losses = _notable_losses(comparisons, sections)
     template = Template(Path(__file__).with_name("template.md").read_text())
     files = {
         PAGE: template.substitute(fields),
-        README: _with_blocks(
-            root / README, **overviews, files=_highlight(cpu), losses=_notable_losses(comparisons)
-        ),
+        README: _with_blocks(root / README, **overviews, files=_highlight(cpu), losses=losses),
         COMPARISON: _with_blocks(root / COMPARISON, **overviews, summary=summary),
         **{CHARTS / f"{name}.svg": svg for name, svg in _charts(cpu)},
     }
@@ -221,8 +220,9 @@ def _production_overview(section: Section) -> str:
     if ratio > 1:
         text += f" flowyarn's p99 latency is up to {factor(ratio)} times Flink's ({case})."
     note = (
-        "Lower values are better, and the lowest CPU usage is bold. Each latency and memory figure "
-        "comes from one run. Flink's latency depends on its garbage collector and mini-batches, "
+        "Lower values are better, and the lowest CPU usage is bold. Each figure at a steady rate "
+        "comes from one run, and the number of cores can differ by a factor of two between runs. "
+        "Flink's latency depends on its garbage collector and mini-batches, "
         "and its memory on the heap size (3 GB here)."
     )
     table = _table(["Job", "System", *_PRODUCTION_COLUMNS], rows)
@@ -246,7 +246,8 @@ def _models_overview(section: Section) -> str:
             "the model's library directly."
         )
     sentences += [
-        f"Between two Kafka topics, its p99 latency is {_number(p99_ms)} ms ({series.case})."
+        f"Between two Kafka topics, such a job has a p99 latency of {_number(p99_ms)} ms "
+        f"({series.case})."
         for series in section.series
         if (p99_ms := series.median("p99"))
     ]
@@ -269,11 +270,12 @@ def _models(section: Section) -> str:
         for metric in series.values
     ]
     parts = [
-        _table(["Case", "System", "CPU time (µs per row)", "Ratio to the library"], backlog),
-        _table(["Case", "Metric", "flowyarn"], others),
+        backlog
+        and _table(["Case", "System", "CPU time (µs per row)", "Ratio to library"], backlog),
+        others and _table(["Case", "Metric", "flowyarn"], others),
         _inputs(section, [FLOWYARN, PYFLINK]),
     ]
-    return "\n\n".join(parts)
+    return "\n\n".join(part for part in parts if part)
 
 
 def _overloaded_cases(section: Section, peer: str) -> list[str]:
@@ -328,10 +330,9 @@ def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section])
         lost = [
             f"{case} ({factor(c.ratios[case])}×)" for case in c.worst_first if c.ratios[case] > 1
         ]
-        is_steady = c.metric in ("cores", "p99")
-        overloaded = _overloaded_cases(sections[c.section], c.peer) if is_steady else []
-        if lost := [f"{case} ({OVERLOADED})" for case in overloaded] + lost:
-            count = f"{len(lost)} of {len(c.ratios) + len(overloaded)}"
+        others = _losses_without_ratio(sections[c.section], c.peer, c.metric)
+        if lost := [f"{case} ({reason})" for case, reason in others.items()] + lost:
+            count = f"{len(lost)} of {len(c.ratios) + len(others)}"
             rows.append([c.title, c.peer, _METRICS[c.metric], count, "; ".join(lost[:3])])
     titles = ["Benchmark", "Compared with", "Metric", "Cases lost", "Largest losses"]
     parts = [_table(titles, rows) if rows else "flowyarn lost no completed case."]
@@ -347,20 +348,40 @@ def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section])
     return "\n\n".join(parts)
 
 
-def _notable_losses(comparisons: Sequence[_Comparison]) -> str:
+def _notable_losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section]) -> str:
     """Return the README's table, which has the largest loss of each comparison."""
-    rows = [
-        [c.title, c.worst_first[0], _METRICS[c.metric], f"{factor(ratio)} times {c.peer}'s"]
-        for c in comparisons
-        if (ratio := max(c.ratios.values())) >= _NOTABLE_RATIO
-        # The wall time of a backlog repeats the loss in CPU time.
-        if not (c.metric == "wall" and _LAYOUTS[c.section].is_throughput)
-    ]
+    rows = []
+    for c in comparisons:
+        losses = _losses_without_ratio(sections[c.section], c.peer, c.metric)
+        if (ratio := c.ratios[case := c.worst_first[0]]) >= _NOTABLE_RATIO:
+            losses[case] = f"{factor(ratio)} times {c.peer}'s"
+        rows += [[c.title, case, _METRICS[c.metric], loss] for case, loss in losses.items()]
     text = (
-        "The table has the worst case of each comparison that flowyarn loses by "
-        f"{_NOTABLE_RATIO - 1:.0%} or more."
+        "The table shows flowyarn's worst case for each benchmark, metric and other system. "
+        f"Losses below {_NOTABLE_RATIO - 1:.0%} are omitted."
     )
-    return f"{text}\n\n{_table(['Benchmark', 'Worst case', 'Metric', 'flowyarn'], rows)}"
+    version = sections["production"].setup.get("flowyarn")
+    if outdated := [
+        layout.title
+        for name, layout in _LAYOUTS.items()
+        if name in sections and sections[name].setup.get("flowyarn") != version
+    ]:
+        text += (
+            f" These benchmarks were not measured with version {version}: {'; '.join(outdated)}."
+        )
+    table = _table(["Benchmark", "Worst case", "Metric", "flowyarn"], rows)
+    return f"{textwrap.fill(text, 100)}\n\n{table}"
+
+
+def _losses_without_ratio(section: Section, peer: str, metric: str) -> dict[str, str]:
+    """Return the reason for each lost case in which one of the two systems has no median."""
+    overloaded = _overloaded_cases(section, peer) if metric in ("cores", "p99") else []
+    return dict.fromkeys(overloaded, OVERLOADED) | {
+        series.case: f"measurable, while {peer}'s is below the noise"
+        for series in section.series
+        if series.system == FLOWYARN and series.median(metric)
+        if (other := section.find(series.case, peer)) and not (other.error or other.median(metric))
+    }
 
 
 def _highlight(comparisons: Sequence[_Comparison]) -> str:
@@ -446,7 +467,7 @@ def _regression(section: Section) -> str:
         verdict = f"**These jobs need at least {limit}:** {'; '.join(jobs)}."
     else:
         verdict = f"Every job needs less than {limit}."
-    titles = ["CPU time (s)", "This commit", "Baseline", "Pairs", "Paired ratio"]
+    titles = ["CPU time (s)", "Measured commit", "Baseline", "Pairs", "Paired ratio"]
     return f"{verdict}\n\n{_table(titles, rows)}"
 
 

@@ -134,11 +134,36 @@ def test_pages_compare_models_with_their_libraries(
     for path in (page.README, page.COMPARISON, page.PAGE):
         text = " ".join((root / path).read_text().split())
         assert "`ML_PREDICT` needs 1.3 to 1.6 times the CPU of a script" in text
-        assert "p99 latency is 170 ms (Forest, 1,000 rows/s)" in text
+        assert "p99 latency of 170 ms (Forest, 1,000 rows/s)" in text
         assert "| Forest | 10.0 | 13.0 | 12.0 | 20.0 |" in text
     assert "| Model inference | PyFlink | CPU time | 1 of 2 | Embedding, pandas (1.2×) |" in text
     assert "| Forest | library | 10.0 | – |" in text
     assert "| Forest, 1,000 rows/s | calls per second | 20.0 |" in text
+
+
+def test_losses_without_a_ratio_are_listed(sections: dict[str, Section], root: Path) -> None:
+    overloaded = sections["production"].find("join, 20,000 records/s", "flowyarn")
+    assert overloaded
+    overloaded.error = OVERLOADED
+    sections["recovery"].series += [_series("q3", "flowyarn", 1), _series("q3", "Flink", -0.01)]
+    page.render(sections, root)
+    readme, reason = (
+        (root / page.README).read_text(),
+        "measurable, while Flink's is below the noise",
+    )
+    assert "| join, 20,000 records/s | p99 latency | cannot keep up |" in readme
+    assert f"| q3 | Time | {reason} |" in readme
+    assert f"| Time | 1 of 3 | q3 ({reason}) |" in (root / page.PAGE).read_text()
+
+
+def test_readme_names_the_benchmarks_of_another_version(
+    sections: dict[str, Section], root: Path
+) -> None:
+    for name, section in sections.items():
+        section.setup["flowyarn"] = "1.0" if name == "tpch" else "2.0"
+    page.render(sections, root)
+    readme = " ".join((root / page.README).read_text().split())
+    assert "were not measured with version 2.0: TPC-H." in readme
 
 
 def test_wrong_result_is_reported_and_excluded(sections: dict[str, Section], root: Path) -> None:

@@ -56,6 +56,22 @@ def test_jobs_with_one_slot_preload_from_the_second_job_on() -> None:
     assert output.split() == ["False", "True"]
 
 
+def test_reused_zygote_reaps_slots_after_a_fork_hook_unsets_its_wakeup(tmp_path: Path) -> None:
+    # Since Python 3.12, importing asyncio registers this hook, and preloading imports asyncio.
+    (tmp_path / "sitecustomize.py").write_text(
+        "import os, signal\nos.register_at_fork(after_in_child=lambda: signal.set_wakeup_fd(-1))\n"
+    )
+    program = (
+        "from flowyarn.datastream import StreamExecutionEnvironment\n"
+        "for number in range(2):\n"
+        "    env = StreamExecutionEnvironment.get_execution_environment().set_parallelism(2)\n"
+        "    print(*env.from_collection([number]).map(str).execute_and_collect())\n"
+    )
+    environ = {**os.environ, "PYTHONPATH": str(tmp_path)}
+    command = [sys.executable, "-c", program]
+    assert subprocess.check_output(command, env=environ, timeout=DEADLINE_S).split() == [b"0", b"1"]
+
+
 def test_slots_generate_different_random_numbers() -> None:
     def generate(_: int) -> Any:
         import numpy as np

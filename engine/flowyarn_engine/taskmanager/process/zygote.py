@@ -78,26 +78,25 @@ class Zygote:
         self._pid = os.getpid()
         self._directories: list[str] = []
         self._unloaded = list(_OFTEN_NEEDED)
+        #: The pipe through which SIGCHLD ends the wait for a request.
+        self._wake_read, self._wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
 
     def run(self) -> None:
         """Serve requests until the socket closes. Never returns in a forked child."""
-        wake_read, wake_write = os.pipe()
-        os.set_blocking(wake_write, False)
-        os.set_blocking(wake_read, False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
-        signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._wake_write, warn_on_full_buffer=False)
         for ignored in (signal.SIGINT, signal.SIGTERM):
             # Ignore SIGINT and SIGTERM. Only the TaskManager decides when this process exits.
             signal.signal(ignored, signal.SIG_IGN)
         try:
             while True:
                 idle = bool(self._unloaded) and not self._children
-                watched = [self._connection.fileno(), wake_read]
+                watched = [self._connection.fileno(), self._wake_read]
                 readable, _, _ = select.select(watched, [], [], 0 if idle else None)
                 if not readable:
                     self._load_more()
-                if wake_read in readable:
-                    os.read(wake_read, _PACKET_BYTES_MAX)
+                if self._wake_read in readable:
+                    os.read(self._wake_read, _PACKET_BYTES_MAX)
                     self._reap()
                 if self._connection.fileno() in readable and not self._request():
                     return
@@ -153,6 +152,8 @@ class Zygote:
         if original:
             os._exit(0)
         self._pid = os.getpid()
+        # Since Python 3.12, asyncio unsets the descriptor in every forked process.
+        signal.set_wakeup_fd(self._wake_write, warn_on_full_buffer=False)
         os.chdir("/")
         null = os.open(os.devnull, os.O_RDWR)
         for descriptor in (1, 2):

@@ -7,6 +7,7 @@ from bisect import bisect_left
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field
 from random import Random
+from threading import RLock
 from typing import Any, ClassVar
 
 from flowyarn.connectors.cdc.database import (
@@ -41,6 +42,7 @@ class Server:
             locked.
         exact: Whether a snapshot records which transactions were visible to it. Otherwise, it
             records only the log position.
+        lock: Makes commits and snapshots atomic. A source reads chunks on its own thread.
     """
 
     rng: Random
@@ -49,6 +51,7 @@ class Server:
     log: list[list[tuple[Any, Any]]] = field(default_factory=list)
     unseen: set[int] = field(default_factory=set)
     confirmed: int = 0
+    lock: RLock = field(default_factory=RLock)
 
     def change(self) -> None:
         """Commit a random transaction, or make a delayed transaction visible."""
@@ -80,19 +83,21 @@ class Server:
                 changes.append((before, (key, value)))
                 after[key] = value
         if changes:
-            self.log.append(changes)
-            self.unseen.add(len(self.log) - 1)
+            with self.lock:
+                self.log.append(changes)
+                self.unseen.add(len(self.log) - 1)
             if self.rng.random() < 0.7:
                 self.see(len(self.log) - 1)
 
     def see(self, number: int) -> None:
         """Make the changes of a transaction visible to all readers."""
-        self.unseen.discard(number)
-        for before, after in self.log[number]:
-            if before is not None:
-                del self.rows[before[0]]
-            if after is not None:
-                self.rows[after[0]] = after[1]
+        with self.lock:
+            self.unseen.discard(number)
+            for before, after in self.log[number]:
+                if before is not None:
+                    del self.rows[before[0]]
+                if after is not None:
+                    self.rows[after[0]] = after[1]
 
     def corrections(self) -> tuple[tuple[Any, Any], ...]:
         """Return a (visible row, future row) pair per key with logged but invisible changes."""
@@ -137,14 +142,16 @@ class MemoryDatabase(Database):
         self, table: Table, low: Key | None, high: Key | None
     ) -> Generator[CopiedRows, None, None]:
         server = self.server
-        if server.exact:
-            mark = SnapshotMarker((len(server.log), frozenset(server.unseen)))
-        else:
-            mark = SnapshotMarker((len(server.log), frozenset()), server.corrections())
+        with server.lock:
+            if server.exact:
+                mark = SnapshotMarker((len(server.log), frozenset(server.unseen)))
+            else:
+                mark = SnapshotMarker((len(server.log), frozenset()), server.corrections())
+            visible_rows = list(server.rows.items())
         rows = sorted(
             [
                 row
-                for row in server.rows.items()
+                for row in visible_rows
                 if (low is None or order(row[:1]) > order(low))
                 and (high is None or order(row[:1]) <= order(high))
             ],

@@ -67,8 +67,8 @@ def copy(servers, topic, directory):
 
 def query(directory):
     """Query the table without flowyarn, using PyIceberg and DuckDB."""
-    catalog = load_catalog("lake", uri=f"sqlite:///{directory}/catalog.db")
-    duckdb = catalog.load_table("plant.readings").scan().to_duckdb("readings")
+    with load_catalog("lake", uri=f"sqlite:///{directory}/catalog.db") as catalog:
+        duckdb = catalog.load_table("plant.readings").scan().to_duckdb("readings")
     result = duckdb.sql("SELECT sensor, count(*), max(temperature) FROM readings GROUP BY 1")
     for sensor, count, highest in sorted(result.fetchall()):
         print(f"{sensor}: {count} readings, up to {highest}")

@@ -61,6 +61,8 @@ _IMPORTS: Final = threading.Lock()
 def import_pyiceberg() -> None:
     """Import the pyiceberg modules that the connector uses.
 
+    Call this before importing a module that requires pyiceberg, unless a table is already loaded.
+
     Raises:
         ConfigurationError: If pyiceberg is not installed.
     """

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.units import parse_memory_size
-from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
+from flowyarn.connectors.iceberg.catalog import TableLoader, import_pyiceberg, translate_errors
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.iceberg.fields import path_of, write_defaults
 from flowyarn.connectors.iceberg.options import MAIN
@@ -127,11 +127,13 @@ class IcebergSink(ReplaceableSink):
         return TargetTable(str(self.loader), location, bool(self.keys), keeps_rows)
 
     def check_empty(self, sink_id: str) -> None:
+        import_pyiceberg()
         from flowyarn.connectors.iceberg.resnapshot import check_empty
 
         check_empty(self.loader, self.branch, sink_id)
 
     def replace_contents(self, resnapshot: Resnapshot, committables: Sequence[Any]) -> bool:
+        import_pyiceberg()
         from flowyarn.connectors.iceberg.resnapshot import replace_contents
 
         return replace_contents(self.loader, self.branch, resnapshot, committables)
@@ -139,6 +141,7 @@ class IcebergSink(ReplaceableSink):
     def clean_up(
         self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
+        import_pyiceberg()
         from flowyarn.connectors.iceberg.append import committed_id, may_have_evicted_sinks
         from flowyarn.connectors.iceberg.expiry import best_effort
         from flowyarn.connectors.iceberg.files import data_directory

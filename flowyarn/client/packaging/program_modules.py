@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import importlib.machinery
 import importlib.util
+import json
 import os
 import re
 import sys
@@ -23,8 +24,8 @@ from typing import Final
 _PYTHON: Final = tuple(
     {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib")}
     # In Python environments packed for a cluster, the standard library is a zip file. Locate it
-    # through one of its modules.
-    | {Path(os.path.dirname(sysconfig.__file__)).resolve()}
+    # through a package, because a module can become a package, as `sysconfig` did in Python 3.13.
+    | {Path(json.__path__[0]).parent.resolve()}
 )
 _INSTALLED: Final = {"site-packages", "dist-packages"}
 #: Modules that are never shipped to the tasks. `__main__` is listed because its functions and

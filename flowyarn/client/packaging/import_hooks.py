@@ -8,7 +8,6 @@ Under `flow run`, this is not needed, because the tasks have the `pyflink` alias
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 import sysconfig
@@ -18,13 +17,13 @@ from types import ModuleType
 
 import msgspec
 
+from flowyarn.client.packaging.program_modules import STDLIB_PATHS
 from flowyarn.pyflink_names import emulates_pyflink
 
 _INSTALLED = (
-    *{sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")},
-    # In Python environments packed for a cluster, the standard library is a zip file. Locate it
-    # through a package, because a module can become a package, as `sysconfig` did in Python 3.13.
-    os.path.dirname(json.__path__[0]),
+    *STDLIB_PATHS,
+    sysconfig.get_path("purelib"),
+    sysconfig.get_path("platlib"),
     # The directory of flowyarn's dependencies, which may be the user site directory or belong to
     # another environment.
     os.path.dirname(os.path.dirname(msgspec.__file__)),

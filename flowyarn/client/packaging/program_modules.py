@@ -19,14 +19,16 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-#: `_PYTHON` lists the directories of the standard library. `_INSTALLED` lists the names of
-#: directories that contain installed packages. Modules in these locations are not shipped.
-_PYTHON: Final = tuple(
-    {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib")}
+#: The directories and archives of the standard library, whose modules are not shipped.
+STDLIB_PATHS: Final = {
+    sysconfig.get_path("stdlib"),
+    sysconfig.get_path("platstdlib"),
     # In Python environments packed for a cluster, the standard library is a zip file. Locate it
     # through a package, because a module can become a package, as `sysconfig` did in Python 3.13.
-    | {Path(json.__path__[0]).parent.resolve()}
-)
+    os.path.dirname(json.__path__[0]),
+}
+_RESOLVED_STDLIB_PATHS: Final = {Path(path).resolve() for path in STDLIB_PATHS}
+#: The names of directories that contain installed packages, which are not shipped either.
 _INSTALLED: Final = {"site-packages", "dist-packages"}
 #: Modules that are never shipped to the tasks. `__main__` is listed because its functions and
 #: classes are pickled by value.
@@ -141,7 +143,7 @@ def _is_installed(path: Path) -> bool:
     if not _INSTALLED.isdisjoint(path.parts):
         return True
     resolved = path.resolve()
-    return any(resolved.is_relative_to(root) for root in _PYTHON)
+    return any(resolved.is_relative_to(root) for root in _RESOLVED_STDLIB_PATHS)
 
 
 def files_below(directory: Path, *, modules_only: bool = False) -> Iterator[Path]:

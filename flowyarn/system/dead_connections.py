@@ -13,7 +13,6 @@ such as a broker that throttles its client, so the thread suspends the timeout i
 
 from __future__ import annotations
 
-import functools
 import os
 import socket
 import sys
@@ -37,6 +36,8 @@ _SUSPENDED_MS: Final = 2**31 - 1
 _EXPIRED_MS: Final = 1
 
 _timeouts_s_by_port: dict[int, float] = {}
+#: A forked process needs its own scanner, because a thread does not survive a fork.
+_scanners_by_pid: dict[int, threading.Thread] = {}
 
 
 def detect_dead_connections(addresses: Iterable[str], timeout_s: float | None = None) -> None:
@@ -51,13 +52,9 @@ def detect_dead_connections(addresses: Iterable[str], timeout_s: float | None = 
     numbers = {int(port) for port in ports if port.isdecimal()} - _WEB_PORTS
     _timeouts_s_by_port.update(dict.fromkeys(numbers, timeout_s or TIMEOUT_S))
     if numbers and sys.platform == "linux":
-        _start_thread(os.getpid())
-
-
-@functools.cache
-def _start_thread(pid: int) -> None:
-    """Start one thread per process ID, because a thread does not survive a fork."""
-    threading.Thread(target=_scan, name="dead-connections", daemon=True).start()
+        scanner = threading.Thread(target=_scan, name="dead-connections", daemon=True)
+        if _scanners_by_pid.setdefault(os.getpid(), scanner) is scanner:  # atomic
+            scanner.start()
 
 
 def _scan() -> None:

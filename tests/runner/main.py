@@ -185,7 +185,7 @@ def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged
         with stage.set_up() as interpreter:
             arguments += [*interpreter.arguments, *request.pytest_arguments, *targets]
             process = subprocess.Popen(
-                [interpreter.python, *launcher, *arguments],
+                [*interpreter.command, *launcher, *arguments],
                 cwd=stage.project,
                 env={**os.environ, **interpreter.environ},
                 stdout=subprocess.PIPE if tagged else None,

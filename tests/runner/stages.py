@@ -37,7 +37,7 @@ class UnavailableError(Exception):
 class Interpreter:
     """The Python that runs pytest, with additional pytest arguments and environment variables."""
 
-    python: str = sys.executable
+    command: Sequence[str] = (sys.executable,)
     arguments: Sequence[str] = ()
     environ: Mapping[str, str] = field(default_factory=dict)
 
@@ -138,7 +138,7 @@ def _oldest_python() -> Iterator[Interpreter]:
     else:
         environ = {**os.environ, "FLOW_VENV": venv.name, "FLOW_PYTHON": python}
         subprocess.run(["scripts/install", "--dev"], env=environ, check=True)
-    yield Interpreter(str(venv / "bin" / "python"), arguments)
+    yield Interpreter([str(venv / "bin" / "python")], arguments)
 
 
 def _supported_pythons() -> Iterator[tuple[tuple[int, ...], str]]:
@@ -158,10 +158,6 @@ def _supported_pythons() -> Iterator[tuple[tuple[int, ...], str]]:
 def _kubernetes() -> Iterator[Interpreter]:
     subprocess.run(["scripts/kubernetes", "start"], check=True)
     try:
-        variables = subprocess.check_output(
-            ["bash", "-ec", 'eval "$(scripts/kubernetes env)"; env -0'], text=True
-        )
-        entries = (entry.partition("=") for entry in variables.split("\0") if entry)
-        yield Interpreter(environ={name: value for name, _, value in entries})
+        yield Interpreter(["scripts/kubernetes", "run", sys.executable])
     finally:
         subprocess.run(["scripts/kubernetes", "stop"], check=True)

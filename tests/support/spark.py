@@ -34,12 +34,16 @@ class Spark:
     def __init__(self, process: subprocess.Popen[str], log: Path) -> None:
         self._process = process
         self._log = log
+        self._unanswered = 0
 
     def sql(self, statement: str) -> list[tuple[Any, ...]]:
         """Execute a statement and return its rows, with values decoded from JSON."""
         assert self._process.stdin is not None and self._process.stdout is not None
         print(statement.replace("\n", " "), file=self._process.stdin, flush=True)
-        answer = self._process.stdout.readline()
+        self._unanswered += 1
+        while self._unanswered:  # a test that timed out has not read its answer
+            answer = self._process.stdout.readline()
+            self._unanswered -= 1
         assert answer.startswith("["), f"{statement}: {answer or self._log.read_text()[-3000:]}"
         return [tuple(row.values()) for row in json.loads(answer)]
 

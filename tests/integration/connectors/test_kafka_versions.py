@@ -6,8 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from kafka_copy import VALUES, Copy, keytab_options, run_locally
 from kafka_server import KafkaServer
+from processes import await_condition
 from services import service_directory
 
 pytestmark = [pytest.mark.integration, pytest.mark.external, pytest.mark.extended]
@@ -24,6 +26,8 @@ def broker(request: pytest.FixtureRequest, realm: Path) -> Iterator[Broker]:
         properties = server.trust(realm)
         try:
             server.start()
+            # Kafka 2.x accepts clients before it knows its controller, which creates the topics.
+            await_condition(lambda: server.admin.list_topics(timeout=DEADLINE_S).controller_id >= 0)
             yield server, properties
         finally:
             server.stop()

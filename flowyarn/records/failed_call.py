@@ -208,6 +208,7 @@ class FailedCall:
             AssertionError: If the call still fails or the program cannot be run. The message
                 contains the output of the subprocess.
         """
+        __tracebackhide__ = True  # pytest shows the user's traceback without this method's source
         with tempfile.TemporaryDirectory(prefix="flowyarn-call-") as directory:
             case, result = Path(directory, "call"), Path(directory, "result")
             case.write_text(self.text)

@@ -394,8 +394,9 @@ def test_flow_debug_turns_a_failure_into_a_regression_test_that_passes_only_with
     written = runpy.run_path(str(test))["test_refunds_process_element"]
     written()
     program.write_text(refunds)
-    with pytest.raises(AssertionError, match="ZeroDivisionError"):
+    with pytest.raises(AssertionError, match="ZeroDivisionError") as failure:
         written()
+    assert "failed_call.py" not in str(failure.getrepr()), "pytest shows flowyarn's source"
 
 
 @pytest.mark.slow

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import weakref
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
@@ -51,6 +52,7 @@ class IcebergMirror(MirrorTable):
         self._reader = reader
         uri, warehouse = f"sqlite:///{directory}/catalog.db", str(directory / "iceberg")
         self._catalog = SqlCatalog("lake", uri=uri, warehouse=warehouse)
+        weakref.finalize(self, self._catalog.engine.dispose)
         self._catalog.create_namespace("chaos")
         self.options = {
             "connector": "iceberg",

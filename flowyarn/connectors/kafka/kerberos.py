@@ -16,7 +16,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-import flowyarn
 from flowyarn.connectors.kafka.relay_listeners import provide_listeners
 from flowyarn.connectors.kafka.relay_settings import (
     FAILURE_RETENTION_S,
@@ -109,7 +108,7 @@ class RelayProcess:
             threading.Thread(
                 target=provide_listeners, args=(channel,), name="kafka-relay-ports", daemon=True
             ).start()
-            root, descriptor = Path(flowyarn.__file__).parents[1], relay_end.fileno()
+            root, descriptor = Path(__file__).parents[3], relay_end.fileno()
             self._process = subprocess.Popen(
                 [*python, "-P", "-c", _PROGRAM, root, str(descriptor)],
                 env={**os.environ, "LC_ALL": "C"},  # saves virtual memory, see `system.c_locale`

@@ -155,6 +155,24 @@ def test_tests_mentioned_in_the_architecture_document_exist() -> None:
     assert names <= globals().keys()
 
 
+@pytest.mark.parametrize("library", ["fastavro", "jsonpath_ng", "sqlalchemy"])
+def test_lazy_imports_start_with_the_package(library: str) -> None:
+    """Python locks a submodule before its package, but the package's import does the reverse.
+
+    Two task threads then fail with a deadlock error or see a partially initialized module.
+    """
+    violations = []
+    for path in (HOME / "flowyarn").rglob("*.py"):
+        if f" {library}." not in (source := path.read_text()):
+            continue
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, ast.FunctionDef):
+                first = re.search(rf"^ +(?:from|import) ({library}\S*)", ast.unparse(node), re.M)
+                if first and first[1] != library:
+                    violations.append(f"{path.relative_to(HOME)}: {node.name}")
+    assert violations == []
+
+
 def test_wall_clock_is_read_only_in_clock_module() -> None:
     readers = [
         str(path.relative_to(HOME))

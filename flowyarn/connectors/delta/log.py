@@ -61,17 +61,17 @@ def translated(operation: str, path: str, error_class: type[FlowyarnError]) -> I
         path: The table path.
         error_class: The exception class to raise.
     """
-    from deltalake.exceptions import DeltaError, TableNotFoundError
+    from deltalake import exceptions
 
     try:
         yield
-    except TableNotFoundError as error:
+    except exceptions.TableNotFoundError as error:
         raise error_class(
             f"there is no Delta table at {path}",
             detail=f"the directory {LOG_DIRECTORY} is missing or has no commits",
             hint="a table is created when the first job writes to it",
         ) from error
-    except (DeltaError, OSError) as error:
+    except (exceptions.DeltaError, OSError) as error:
         raise error_class(
             f"{operation} the Delta table {path} failed", detail=str(error)
         ) from error

@@ -95,9 +95,10 @@ def describe_metadata_table(
     base = find_table(base_name)
     if base is None or base.connector != "iceberg":
         return None
+    table = table_loader(base, base_name).load()
     from flowyarn.connectors.iceberg.metadata_tables import MetadataTable
 
-    fields = MetadataTable(table_loader(base, base_name).load(), kind).fields
+    fields = MetadataTable(table, kind).fields
     options = {
         key: value for key, value in base.options.items() if find_option(_OPTIONS, key) is not None
     }

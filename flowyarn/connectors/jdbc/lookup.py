@@ -79,7 +79,7 @@ class JdbcLookup(TableLookup):
         Raises:
             InputError: If the query fails or the database is unreachable.
         """
-        from sqlalchemy.exc import DBAPIError
+        from sqlalchemy import exc
 
         try:
             if self._connection is None:
@@ -88,7 +88,7 @@ class JdbcLookup(TableLookup):
             # An open transaction would hold locks, and hide later changes in MySQL.
             with self._connection.begin():
                 return self._query_rows(self._connection, keys)
-        except DBAPIError as wrapped:
+        except exc.DBAPIError as wrapped:
             self.close()
             error = wrapped.orig
             assert isinstance(error, Exception)

@@ -124,7 +124,7 @@ class _QuerySplitReader(SplitReader[QuerySplit]):
         return Block(batch, self._position, finished=len(rows) < self._query.fetch_size)
 
     def _rows(self) -> Sequence[Any]:
-        from sqlalchemy.exc import DBAPIError
+        from sqlalchemy import exc
 
         database = self._query.database
         for retry in range(_RETRIES + 1):
@@ -133,7 +133,7 @@ class _QuerySplitReader(SplitReader[QuerySplit]):
                     self._execute_query()
                 assert self._result is not None
                 return self._result.fetchmany(self._query.fetch_size)
-            except DBAPIError as wrapped:
+            except exc.DBAPIError as wrapped:
                 error = wrapped.orig
                 assert isinstance(error, Exception)
                 can_resume = self._query.ordered or not self._position

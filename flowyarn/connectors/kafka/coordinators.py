@@ -27,6 +27,9 @@ from flowyarn.system.extras import install_hint
 
 T = TypeVar("T")
 
+#: Overlapping `catch_warnings` blocks would change the warning filters permanently.
+_IMPORT_LOCK: Final = threading.Lock()
+
 
 def require_kafka_python() -> None:
     """Check that kafka-python is installed, without importing it.
@@ -44,7 +47,7 @@ def require_kafka_python() -> None:
 @cache
 def _kafka() -> Any:
     """Import and return kafka-python. The import takes about 0.3 s."""
-    with warnings.catch_warnings():
+    with _IMPORT_LOCK, warnings.catch_warnings():
         # On Python 3.11 kafka-python causes a DeprecationWarning, which a program may have turned
         # into an error.
         warnings.simplefilter("ignore", DeprecationWarning)

@@ -212,11 +212,9 @@ class AvroWriterFactory(BulkWriterFactory):
 
 
 def _new_writer(stream: BinaryIO, schema: AvroSchema, codec: str) -> Any:
-    from fastavro.write import Writer
-
     _require_codec(codec)
     # With the parsed schema, fastavro would write different names to the header.
-    return Writer(stream, json.loads(schema.text), codec=codec)
+    return fastavro_library().write.Writer(stream, json.loads(schema.text), codec=codec)
 
 
 class _AvroWriter(BulkWriter):

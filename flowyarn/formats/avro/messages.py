@@ -82,11 +82,10 @@ class AvroDeserializationSchema(DeserializationSchema):
         return type(self).deserialize is AvroDeserializationSchema.deserialize
 
     def _records(self, messages: list[bytes]) -> list[Any]:
-        from fastavro.read import SchemaResolutionError
-
+        fastavro = fastavro_library()
         try:
             return self._read(messages)
-        except (*_CORRUPT, SchemaResolutionError) as error:
+        except (*_CORRUPT, fastavro.read.SchemaResolutionError) as error:
             raise InputError(f"cannot decode message with the Avro schema: {error!r}") from error
 
     def _read(self, messages: list[bytes]) -> list[Any]:

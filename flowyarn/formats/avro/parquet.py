@@ -122,7 +122,7 @@ class _Column:
 
 
 def _matches_schema(schema: Any, value: Any) -> bool:
-    from fastavro.validation import validate
+    from fastavro import validate
 
     return bool(validate(value, schema, raise_errors=False))
 

@@ -67,11 +67,11 @@ class AvroSchema:
             ConfigurationError: If the string is not a valid Avro schema.
         """
         schema = AvroSchema(json_schema)
-        from fastavro.schema import SchemaParseException, UnknownType
-
+        fastavro = fastavro_library()
+        schema_errors = (fastavro.schema.SchemaParseException, fastavro.schema.UnknownType)
         try:
             _ = schema.parsed
-        except (ValueError, KeyError, TypeError, SchemaParseException, UnknownType) as error:
+        except (ValueError, KeyError, TypeError, *schema_errors) as error:
             raise ConfigurationError(f"invalid Avro schema: {error!r}") from error
         return schema
 

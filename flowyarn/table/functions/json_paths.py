@@ -131,7 +131,7 @@ def json_path(path: str) -> JsonPath:
     Raises:
         ValueError: If the syntax is invalid or not supported.
     """
-    from jsonpath_ng.exceptions import JSONPathError
+    from jsonpath_ng import exceptions
     from jsonpath_ng.ext.parser import parse
 
     mode = _MODE.match(path)
@@ -141,7 +141,7 @@ def json_path(path: str) -> JsonPath:
     try:
         tree = parse(dialect.rewrite(f"${text[1:]}" if text[:1] in ("$", "@") else f"$.{text}"))
         return _Compiler(dialect.comparisons, is_lax).path(tree)
-    except (JSONPathError, ValueError, RecursionError):
+    except (exceptions.JSONPathError, ValueError, RecursionError):
         raise ValueError(f"invalid or unsupported JSON path {path!r}") from None
 
 

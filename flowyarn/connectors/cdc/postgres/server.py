@@ -54,9 +54,9 @@ class Server:
     @property
     def conninfo(self) -> str:
         """The libpq connection string."""
-        from psycopg.conninfo import make_conninfo
+        from psycopg import conninfo
 
-        return make_conninfo(
+        return conninfo.make_conninfo(
             host=self.host,
             port=self.port,
             user=self.user,

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 from flowyarn.records import batch
 from flowyarn_engine.operators.current_task import current, task_of
@@ -105,12 +106,18 @@ def test_idle_threads_without_task_are_omitted() -> None:
     leave = threading.Event()
     thread = threading.Thread(target=leave.wait, name="idle")
     thread.start()
-    profile = Profile()
-    profile.prepare()
-    profile.sample()
-    leave.set()
-    thread.join()
-    assert "idle" not in {stack.thread for stack in profile.to_message("").stacks}
+
+    def is_omitted() -> bool:
+        profile = Profile()
+        profile.prepare()
+        profile.sample()
+        return "idle" not in {stack.thread for stack in profile.to_message("").stacks}
+
+    try:
+        await_condition(is_omitted)  # the thread uses CPU until it reaches its wait
+    finally:
+        leave.set()
+        thread.join()
 
 
 def test_thread_does_not_inherit_the_task_of_a_terminated_thread_with_the_same_id() -> None:

@@ -222,9 +222,9 @@ def _every_operator_expires() -> AbstractContextManager[Any]:
 def _unchanged_rows_are_suppressed() -> AbstractContextManager[Any]:
     updates = BatchFunction.updates
 
-    def suppressing(self: BatchFunction, *arguments: Any) -> Iterator[Any]:
+    def suppressing(self: BatchFunction, *arguments: Any, **options: Any) -> Iterator[Any]:
         with patch.object(self, "changes", replace(self.changes, ttl_ms=0)):
-            yield from updates(self, *arguments)
+            yield from updates(self, *arguments, **options)
 
     return patch.object(BatchFunction, "updates", suppressing)
 

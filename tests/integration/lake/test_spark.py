@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime
 import os
 import signal
-import threading
 import time
 from collections.abc import Callable, Iterator
 from decimal import Decimal
@@ -50,9 +49,6 @@ FIELDS = DataTypes.ROW(
 KEYS = ("plain", "a b/c%=ü", None)
 #: More rows than the job can write while it is throttled.
 COUNT = 60_000
-#: The time for which a job keeps writing during a compaction. Spark checks every concurrent Delta
-#: commit for conflicts. On a slow machine, it never catches up with one commit per second.
-CONCURRENT_WRITES_S = 15
 #: A file age beyond Spark's default retention (3 days for Iceberg, 7 for Delta).
 OLD_S = 8 * 24 * 60 * 60
 
@@ -209,11 +205,8 @@ def test_spark_can_compact_and_clean_up_a_table_while_streaming_jobs_write_and_r
         for name in ("first", "copy")
     ]
     cluster, hurry = start_cluster(task_managers=parallelism, slots=2), directory / "hurry"
-    pause = directory / "pause"
 
     def slow(number: int) -> Row:
-        while pause.exists():
-            time.sleep(0.1)
         if not hurry.exists():
             time.sleep(0.02)
         return Row(id=number, k=KEYS[number % len(KEYS)])
@@ -241,14 +234,7 @@ def test_spark_can_compact_and_clean_up_a_table_while_streaming_jobs_write_and_r
     await_new_rows_in_the_copy()
     for turn in range(3):
         await_new_rows_in_the_copy()
-        pausing = threading.Timer(CONCURRENT_WRITES_S, pause.touch)
-        pausing.start()
-        try:
-            assert first.compact() > 1
-        finally:
-            pausing.cancel()
-            pausing.join()
-            pause.unlink(missing_ok=True)
+        assert first.compact() > 1
         compacted = datetime.datetime.now(datetime.UTC)
         if turn == 1:
             kill_slots(cluster)

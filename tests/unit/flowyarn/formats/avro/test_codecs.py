@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -13,6 +14,7 @@ import pytest
 
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.formats.avro.files import AvroReaderFormat, AvroSchema, AvroWriterFactory
+from flowyarn.formats.avro.messages import AvroDeserializationSchema
 
 SCHEMA = AvroSchema.parse_string(
     '{"type": "record", "name": "r", "fields": [{"name": "s", "type": "string"}]}'
@@ -93,3 +95,21 @@ def test_missing_codec_package_has_install_hint(
         write("snappy")
     with pytest.raises(ConfigurationError, match="pip install"):
         read(data, tmp_path)
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        pytest.param(lambda: AvroSchema.parse_string(SCHEMA.text), id="parse"),
+        pytest.param(lambda: AvroDeserializationSchema(SCHEMA).deserialize(b"\0"), id="decode"),
+        pytest.param(lambda: write("null"), id="write"),
+    ],
+)
+def test_missing_fastavro_has_install_hint(
+    operation: Callable[[], object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in list(sys.modules):
+        if name.partition(".")[0] == "fastavro":
+            monkeypatch.setitem(sys.modules, name, None)
+    with pytest.raises(ConfigurationError, match="pip install 'fastavro"):
+        operation()

@@ -16,6 +16,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
 from flowyarn.system.addresses import is_loopback
+from flowyarn.system.http import verifying_context
 from flowyarn.system.run_directory import socket_path
 from flowyarn_engine.rpc.zookeeper import find_leader, is_elected
 
@@ -184,11 +185,11 @@ def _trusted_ca_context(values: Configuration) -> ssl.SSLContext:
 
     truststore = values.get(options.SSL_REST_TRUSTSTORE)
     if truststore is None:
-        context = ssl.create_default_context()
+        context = verifying_context()
     else:
         password = values.get(options.SSL_REST_TRUSTSTORE_PASSWORD)
         authorities = read_authorities(truststore, password, options.SSL_REST_TRUSTSTORE.key)
-        context = ssl.create_default_context(cadata=authorities.decode())
+        context = verifying_context(authorities.decode())
     if keystore := values.get(options.SSL_REST_KEYSTORE):
         from flowyarn_engine.rpc.certificates import load_identity
 

@@ -31,7 +31,7 @@ from flowyarn.errors import (
     UsageError,
 )
 from flowyarn.system.addresses import is_loopback
-from flowyarn.system.http import HttpClient, InvalidResponseError, encode_files
+from flowyarn.system.http import HttpClient, InvalidResponseError, encode_files, verifying_context
 from flowyarn.version import __version__
 
 T = TypeVar("T")
@@ -349,7 +349,7 @@ class RestClient:
             token = self._trusted_token
             yield Route(HttpClient(self.url, timeout_s), token, authenticated=token is not None)
         else:
-            for proof in self._proofs or (ServerVerification(ssl.create_default_context, None),):
+            for proof in self._proofs or (ServerVerification(verifying_context, None),):
                 client = HttpClient(self.url, timeout_s, ssl_context=proof.context())
                 yield Route(client, proof.token, authenticated=True)
 

@@ -55,6 +55,19 @@ class Response(io.BufferedIOBase):
         super().close()
 
 
+def verifying_context(ca_certificates: str | None = None) -> ssl.SSLContext:
+    """Return a TLS context that verifies a server's certificate chain and host name.
+
+    Args:
+        ca_certificates: The trusted CAs in PEM format. Defaults to the system's.
+    """
+    context = ssl.create_default_context(cadata=ca_certificates)
+    # Since Python 3.13, this flag rejects a CA without the key usage extension. keytool and
+    # Elasticsearch create such CAs, and Java and earlier Python versions accept them.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
 class HttpClient:
     """A client for one server. Only `abort` may be called concurrently with other methods.
 
@@ -88,7 +101,7 @@ class HttpClient:
         pool_class: type[urllib3.HTTPConnectionPool] = _Pool
         if address.scheme == "https":
             pool_class = _TlsPool
-            context = options["ssl_context"] = ssl_context or ssl.create_default_context()
+            context = options["ssl_context"] = ssl_context or verifying_context()
             if not context.check_hostname:
                 options["assert_hostname"] = False
         with _standard_errors():

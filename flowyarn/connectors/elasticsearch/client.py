@@ -23,7 +23,7 @@ from flowyarn.io.retry import (
     OutageLog,
     retry,
 )
-from flowyarn.system.http import HttpClient
+from flowyarn.system.http import HttpClient, verifying_context
 
 #: The path of the bulk API. `filter_path` reduces the response to each document's status and error,
 #: which suffice to identify failures.
@@ -258,7 +258,7 @@ class BulkClient:
         host, cluster = self._cluster.hosts[self._host], self._cluster
         context = None
         if host.scheme == "https":
-            context = ssl.create_default_context(cadata=cluster.ca_certificates)
+            context = verifying_context(cluster.ca_certificates)
             if cluster.allow_insecure:
                 context.check_hostname = False
                 context.verify_mode = ssl.CERT_NONE

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
+import ssl
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 from deadline import DEADLINE_S
@@ -16,19 +20,27 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 
 
 @contextmanager
-def server(handle: Callable[[socket.socket], object]) -> Iterator[str]:
+def server(
+    handle: Callable[[socket.socket], object], tls: ssl.SSLContext | None = None
+) -> Iterator[str]:
     """Yield the URL of a server that accepts one connection and reads one request."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(DEADLINE_S)
 
         def serve() -> None:
-            with listener.accept()[0] as connection:
+            connection = listener.accept()[0]
+            if tls:
+                try:
+                    connection = tls.wrap_socket(connection, server_side=True)
+                except OSError:  # the client has rejected the certificate
+                    return
+            with connection:
                 connection.recv(65536)
                 handle(connection)
 
         thread = threading.Thread(target=serve)
         thread.start()
-        yield f"http://127.0.0.1:{listener.getsockname()[1]}"
+        yield f"{'https' if tls else 'http'}://127.0.0.1:{listener.getsockname()[1]}"
         thread.join()
 
 
@@ -101,3 +113,35 @@ def test_proxy_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("no_proxy", "")
     with server(lambda peer: peer.sendall(OK)) as url, HttpClient(url, DEADLINE_S) as client:
         assert get(client) == b"hi"
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
+@pytest.mark.parametrize(
+    ("trusted", "address", "problem"),
+    [
+        ("ca", "127.0.0.1", None),
+        ("other", "127.0.0.1", "unable to get local issuer"),
+        ("ca", "127.0.0.2", "IP address mismatch"),
+    ],
+)
+def test_server_is_verified_with_ca_that_lacks_key_usage(
+    trusted: str, address: str, problem: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def issue(name: str, *options: str) -> None:
+        command = "openssl req -x509 -config /dev/null -nodes -newkey ed25519"
+        command += f" -subj /CN={name} -keyout {name}.key -out {name}.pem"
+        subprocess.run([*command.split(), *options], cwd=tmp_path, check=True, capture_output=True)
+
+    for name in ("ca", "other"):
+        issue(name, "-addext", "basicConstraints=critical,CA:true")
+    issue("server", "-CA", "ca.pem", "-CAkey", "ca.key", "-addext", f"subjectAltName=IP:{address}")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / f"{trusted}.pem"))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
+    with server(lambda connection: connection.sendall(OK), context) as url:
+        client = HttpClient(url, DEADLINE_S)
+        if problem is None:
+            assert get(client) == b"hi"
+        else:
+            with pytest.raises(ssl.SSLCertVerificationError, match=problem):
+                get(client)

@@ -163,6 +163,7 @@ class ConfluentRegistryProtobufSerializationSchema(SerializationSchema):
 
     def _register(self, element: Message) -> bytes:
         """Register the schema and return the header that Confluent's serializer writes."""
+        from confluent_kafka import schema_registry  # noqa: F401  (parents first, for threads)
         from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
         from confluent_kafka.serialization import MessageField, SerializationContext
 

@@ -69,7 +69,7 @@ class SchemaRegistry:
     def _client(self) -> Any:
         """Create a Confluent client, which connects on its first request."""
         try:
-            from confluent_kafka.schema_registry import SchemaRegistryClient
+            from confluent_kafka import schema_registry
         except ImportError as error:
             raise ConfigurationError(
                 "the schema registry client is not installed",
@@ -77,7 +77,7 @@ class SchemaRegistry:
                 hint=install_hint("schema-registry"),
             ) from error
         try:
-            return SchemaRegistryClient(self._configs)
+            return schema_registry.SchemaRegistryClient(self._configs)
         except (ValueError, TypeError, OSError) as error:
             raise ConfigurationError(f"invalid schema registry configuration: {error}") from error
 
@@ -103,10 +103,10 @@ class SchemaRegistry:
                 earlier versions.
             ServiceError: If the registry is unreachable or denies the request.
         """
-        from confluent_kafka.schema_registry import Schema
+        from confluent_kafka import schema_registry
 
         with self.registering(subject) as client:
-            return int(client.register_schema(subject, Schema(avro_schema, "AVRO")))
+            return int(client.register_schema(subject, schema_registry.Schema(avro_schema, "AVRO")))
 
     def registering(self, subject: str) -> AbstractContextManager[Any]:
         """Return a context manager for a client that raises the same errors as `register`."""
@@ -121,12 +121,12 @@ class SchemaRegistry:
         HTTP 404, 409 and 422 responses raise `error_class`. All other failures raise
         `ServiceError`.
         """
-        from confluent_kafka.schema_registry import SchemaRegistryError
+        from confluent_kafka import schema_registry
 
         try:
             with self._client() as client:
                 yield client
-        except SchemaRegistryError as error:
+        except schema_registry.SchemaRegistryError as error:
             if error.http_status_code in (404, 409, 422):
                 raise error_class(
                     f"{description}: {error.error_message}", detail=self._url

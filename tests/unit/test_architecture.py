@@ -155,7 +155,7 @@ def test_tests_mentioned_in_the_architecture_document_exist() -> None:
     assert names <= globals().keys()
 
 
-@pytest.mark.parametrize("library", ["fastavro", "jsonpath_ng", "sqlalchemy"])
+@pytest.mark.parametrize("library", ["confluent_kafka", "fastavro", "jsonpath_ng", "sqlalchemy"])
 def test_lazy_imports_start_with_the_package(library: str) -> None:
     """Python locks a submodule before its package, but the package's import does the reverse.
 

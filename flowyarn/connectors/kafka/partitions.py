@@ -94,14 +94,14 @@ class Cluster:
     """
 
     def __init__(self, properties: Mapping[str, str], retry_timeout_s: float) -> None:
-        from confluent_kafka.admin import AdminClient
+        from confluent_kafka import admin
 
         self._connection = Connection(properties)
         self._group = properties.get("group.id", "")
         self._committed_only = properties.get("isolation.level") == "read_committed"
         self._retry_timeout_s = retry_timeout_s
         self._admin = make_client(
-            AdminClient,
+            admin.AdminClient,
             {
                 **{name: value for name, value in properties.items() if name != "group.id"},
                 "error_cb": self._connection.on_error,
@@ -154,21 +154,21 @@ class Cluster:
 
     def earliest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
         """Return the earliest available offset of each partition."""
-        from confluent_kafka.admin import OffsetSpec
+        from confluent_kafka import admin
 
-        return self._offsets(partitions, OffsetSpec.earliest())
+        return self._offsets(partitions, admin.OffsetSpec.earliest())
 
     def latest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
         """Return the end offsets, or the last stable offsets with `read_committed`."""
-        from confluent_kafka.admin import OffsetSpec
+        from confluent_kafka import admin
 
-        return self._offsets(partitions, OffsetSpec.latest())
+        return self._offsets(partitions, admin.OffsetSpec.latest())
 
     def at_time(self, partitions: Collection[KafkaTopicPartition], timestamp_ms: int) -> Offsets:
         """Return each partition's first offset at or after a timestamp, or else its end offset."""
-        from confluent_kafka.admin import OffsetSpec
+        from confluent_kafka import admin
 
-        offsets = self._offsets(partitions, OffsetSpec.for_timestamp(timestamp_ms))
+        offsets = self._offsets(partitions, admin.OffsetSpec.for_timestamp(timestamp_ms))
         unmatched = [partition for partition, offset in offsets.items() if offset < 0]
         return offsets | (self.latest(unmatched) if unmatched else {})
 

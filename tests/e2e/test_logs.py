@@ -13,13 +13,13 @@ import signal
 import subprocess
 import threading
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import psutil
 import pytest
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
-from yarn_logs import by_file, of_flow, yarn_logs
+from yarn_logs import Lines, by_file, of_flow, yarn_logs
 
 #: A job that rapidly prints and logs numbers until it is canceled, is killed, or reaches a limit.
 COUNT = """
@@ -132,15 +132,20 @@ def following(session: Session, *arguments: object) -> Iterator[Follower]:
         follower.close()
 
 
+class FollowedSession(NamedTuple):
+    """A stopped session, and the lines that two clients read while it was running."""
+
+    session: Session
+    killed_container: str
+    second_container: str
+    followed_lines: Lines
+    late_lines: Lines
+
+
 @pytest.fixture(scope="module")
-def session(hadoop: Hadoop) -> Session:
-    return Session(hadoop.user(machine="logs"))
-
-
-def test_following_logs_prints_each_line_once_despite_container_kill_and_session_stop(
-    session: Session, hadoop: Hadoop
-) -> None:
-    """This test stops the session. The tests below read its aggregated logs."""
+def followed(hadoop: Hadoop) -> FollowedSession:
+    """Run two jobs, kill the first job's container, stop the session and await its logs."""
+    session = Session(hadoop.user(machine="logs"))
     user = session.user
     with following(session) as follower:
         with user.start(
@@ -163,7 +168,19 @@ def test_following_logs_prints_each_line_once_despite_container_kill_and_session
         assert len(result.stdout.splitlines()) == 1
         session.stop()
         follower.end()
-    files = by_file(follower.lines)
+    session.collected()
+    return FollowedSession(session, victim, second, by_file(follower.lines), late)
+
+
+@pytest.fixture
+def session(followed: FollowedSession) -> Session:
+    return followed.session
+
+
+def test_following_logs_prints_each_line_once_despite_container_kill_and_session_stop(
+    followed: FollowedSession,
+) -> None:
+    session, victim, second, files, late = followed
     assert {victim, second} < {container for container, _ in files}
 
     for container, name, last in ((victim, "first", None), (second, "second", 20_000)):
@@ -175,8 +192,7 @@ def test_following_logs_prints_each_line_once_despite_container_kill_and_session
     for key in ((victim, "taskmanager.log"), (victim, "taskmanager.out")):
         assert late[key] == files[key]
 
-    session.collected()
-    aggregated = of_flow(yarn_logs(user, session.id))
+    aggregated = of_flow(yarn_logs(session.user, session.id))
     assert files.keys() == aggregated.keys()
     for key, lines in files.items():
         assert lines == aggregated[key]
@@ -185,7 +201,6 @@ def test_following_logs_prints_each_line_once_despite_container_kill_and_session
 
 
 def test_log_lines_identify_their_container_host_and_file(session: Session) -> None:
-    session.collected()
     for line in session.logs("--json", "--grep", "logged 7$").splitlines():
         entry = json.loads(line)
         assert sorted(entry) == ["container", "file", "host", "line", "offset", "role"]
@@ -199,7 +214,6 @@ def test_log_lines_identify_their_container_host_and_file(session: Session) -> N
 
 @pytest.mark.extended
 def test_filter_options_select_log_lines(session: Session) -> None:
-    session.collected()
     logs = session.logs
     everything = logs().splitlines()
     assert logs("-n", 5).splitlines() == everything[-5:]
@@ -247,7 +261,6 @@ def test_flow_logs_fails_for_unknown_application_other_user_or_missing_hadoop_co
     assert f"YARN has no record of {unknown}" in done.stderr
 
     stranger = hadoop.user("mallory")
-    session.collected()
     done = stranger.flow("logs", "-yid", session.id)
     assert (done.returncode, done.stdout) == (1, "")
     assert f"the logs of {session.id} belong to {session.user.name}" in done.stderr
@@ -260,7 +273,6 @@ def test_flow_logs_reports_that_aggregated_logs_were_deleted(
     session: Session, hadoop: Hadoop
 ) -> None:
     """This test must run last because it deletes the logs."""
-    session.collected()
     number = int(session.id.rpartition("_")[2])
     directory = (
         f"/tmp/logs/{session.user.name}/bucket-logs-tfile/{number % 10_000:04d}/{session.id}"

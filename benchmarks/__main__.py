@@ -2,7 +2,7 @@
 
 `report` measures suites, saves them in benchmarks/results, and writes docs/project/benchmarks.md,
 its charts, and the figures in README.md and docs/project/comparison.md. By default, it measures
-every published suite that has no result for this commit, which takes more than an hour.
+every published suite that has no result for this commit, which takes three hours or more.
 
 The exit status is 1 if a suite cannot be measured, if flowyarn fails or returns a wrong result, or
 if it misses a target. `report` checks only the target of `regression`.
@@ -111,6 +111,7 @@ def _record(name: str, options: Options, measurements: Iterable[Series]) -> Sect
     """Consume a suite's results, and record the conditions under which it ran."""
     commit, was_dirty = _commit(), _is_dirty()
     busy_cores, start_s = machine.busy_cores(), time.monotonic()
+    initial_steal_s = machine.steal_time_s()
     results = []
     with machine.load_samples() as loads:
         for series in measurements:
@@ -131,6 +132,7 @@ def _record(name: str, options: Options, measurements: Iterable[Series]) -> Sect
         busy_cores=busy_cores,
         loads=[statistics.mean(loads), max(loads)],
         baseline=options.baseline if name == "regression" else None,
+        steal_time_s=machine.steal_time_s() - initial_steal_s,
     )
 
 

@@ -79,6 +79,7 @@ class Section:
         busy_cores: The cores that were in use immediately before the section started.
         loads: The mean and the maximum of the one-minute load average during the section.
         baseline: The commit that the `regression` section compares with.
+        steal_time_s: The time that all cores together waited for the hypervisor, if recorded.
     """
 
     series: list[Series]
@@ -91,6 +92,7 @@ class Section:
     busy_cores: float
     loads: list[float]
     baseline: str | None = None
+    steal_time_s: float | None = None
 
     def save(self, path: Path) -> None:
         """Write the section atomically, so that an interrupted run leaves no partial file."""

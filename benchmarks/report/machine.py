@@ -47,6 +47,11 @@ def busy_cores() -> float:
     return sum(psutil.cpu_percent(1, percpu=True)) / 100
 
 
+def steal_time_s() -> float:
+    """Return the time since boot that all cores together have waited for the hypervisor."""
+    return psutil.cpu_times().steal
+
+
 @contextmanager
 def load_samples() -> Iterator[list[float]]:
     """Yield a list that collects the one-minute load average during the block."""

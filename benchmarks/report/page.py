@@ -497,10 +497,11 @@ def _conditions(sections: Mapping[str, Section]) -> str:
         [f"`{name}`", section.setup["Machine"], section.setup.get("Python", "–")]
         + [f"{section.duration_s / 60:.1f}", f"{section.busy_cores:.2f}"]
         + [f"{load:.1f}" for load in section.loads]
+        + ["–" if (steal := section.steal_time_s) is None else f"{steal / section.duration_s:.2f}"]
         for name, section in sections.items()
     ]
     titles = ["Section", "Machine", "Python", "Duration (minutes)", "Background CPU (cores)"]
-    titles += ["Mean load average", "Maximum load average"]
+    titles += ["Mean load average", "Maximum load average", "Steal time (cores)"]
     return f"{_table(['Component', 'Description'], versions)}\n\n{_table(titles, loads)}"
 
 

@@ -100,11 +100,14 @@ def test_session_can_be_started_inspected_and_stopped(yarn: Yarn) -> None:
 
 def test_per_job_cluster_is_followed_unless_the_job_needs_its_client(yarn: Yarn) -> None:
     flags = f"-Drest.bind-port={PORT} -Dexecution.state-recovery.lost-job=ignore"
-    command = f"flow run -m yarn-cluster {flags} job.py 3"
+    command = f"flow run -m yarn-cluster {flags} job.py"
     with firewall(yarn.client, *yarn.nodes):
-        followed = run(yarn, command, START_TIMEOUT_S)
+        followed = run(yarn, f"{command} 3", START_TIMEOUT_S)
         assert_names_port(followed, 0)
         assert "has finished" in followed.stdout
         await_condition(lambda: yarn.applications()[-1]["finalStatus"] == "SUCCEEDED")
-        assert_names_port(run(yarn, f"{command} collect", START_TIMEOUT_S, check=False), 1)
+        # The client kills the application only if its job is still running.
+        collecting = run(yarn, f"{command} 1000000 collect", START_TIMEOUT_S, check=False)
+        assert_names_port(collecting, 1)
+        assert "was killed" in collecting.stderr
     await_condition(lambda: yarn.applications()[-1]["state"] == "KILLED")

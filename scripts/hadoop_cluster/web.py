@@ -85,15 +85,19 @@ class Authority:
             )
             run(authority, "-exportcert", "-alias", "ca", "-rfc", "-file", certificate)
             run(self.store, "-importcert", "-alias", "ca", "-noprompt", "-file", certificate)
-        self.keys.unlink(missing_ok=True)
+        # Running servers reload the keystore when it changes, so it is replaced in one step.
+        new_keys = self._directory / "new-server.p12"
+        new_keys.unlink(missing_ok=True)
         server = ("-alias", "server")
-        run(self.keys, "-genkeypair", *server, "-keyalg", "RSA", "-dname", "CN=localhost")
-        run(self.keys, "-certreq", *server, "-file", request)
+        run(new_keys, "-genkeypair", *server, "-keyalg", "RSA", "-dname", "CN=localhost")
+        run(new_keys, "-certreq", *server, "-file", request)
         signed = self._directory / "server.pem"
         signing_options = ("-alias", "ca", "-validity", _YEARS, "-ext", f"san={names}", "-rfc")
         run(authority, "-gencert", *signing_options, "-infile", request, "-outfile", signed)
-        run(self.keys, "-importcert", "-alias", "ca", "-noprompt", "-file", certificate)
-        run(self.keys, "-importcert", *server, "-file", signed)
+        run(new_keys, "-importcert", "-alias", "ca", "-noprompt", "-file", certificate)
+        run(new_keys, "-importcert", *server, "-file", signed)
+        account.grant_read_access(new_keys)
+        new_keys.replace(self.keys)
         system_bundle = Path(
             ssl.get_default_verify_paths().cafile or "/etc/ssl/certs/ca-certificates.crt"
         )
@@ -104,7 +108,6 @@ class Authority:
         )
         self.trusted.write_text(certificate.read_text() + system_certificates)
         authority.chmod(0o600)
-        account.grant_read_access(self.keys)
 
 
 def server(authority: Authority) -> dict[str, object]:

@@ -2,7 +2,7 @@
 
 `report` measures suites, saves them in benchmarks/results, and writes docs/project/benchmarks.md,
 its charts, and the figures in README.md and docs/project/comparison.md. By default, it measures
-every published suite that has no result for this commit, which takes three hours or more.
+every published suite that has no result for this commit, which takes more than two hours.
 
 The exit status is 1 if a suite cannot be measured, if flowyarn fails or returns a wrong result, or
 if it misses a target. `report` checks only the target of `regression`.

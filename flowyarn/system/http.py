@@ -62,8 +62,8 @@ def verifying_context(ca_certificates: str | None = None) -> ssl.SSLContext:
         ca_certificates: The trusted CAs in PEM format. Defaults to the system's.
     """
     context = ssl.create_default_context(cadata=ca_certificates)
-    # Since Python 3.13, this flag rejects a CA without the key usage extension. keytool and
-    # Elasticsearch create such CAs, and Java and earlier Python versions accept them.
+    # Python 3.13 enables OpenSSL's strict RFC 5280 checks, which can only be disabled together.
+    # One rejects the CAs without key usage that keytool creates and that Java accepts.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
 

@@ -173,6 +173,16 @@ def test_lazy_imports_start_with_the_package(library: str) -> None:
     assert violations == []
 
 
+def test_default_tls_context_is_created_only_in_http_module() -> None:
+    creators = [
+        str(path.relative_to(HOME))
+        for root in ("flowyarn", "engine")
+        for path in (HOME / root).rglob("*.py")
+        if "create_default_context" in path.read_text()
+    ]
+    assert creators == ["flowyarn/system/http.py"]
+
+
 def test_wall_clock_is_read_only_in_clock_module() -> None:
     readers = [
         str(path.relative_to(HOME))

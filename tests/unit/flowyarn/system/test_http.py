@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 import ssl
 import subprocess
@@ -115,7 +114,9 @@ def test_proxy_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
         assert get(client) == b"hi"
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
+@pytest.mark.skipif(
+    "-CAkey" not in subprocess.getoutput("openssl req -help"), reason="needs OpenSSL 3"
+)
 @pytest.mark.parametrize(
     ("trusted", "address", "problem"),
     [

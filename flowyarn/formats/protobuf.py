@@ -163,7 +163,8 @@ class ConfluentRegistryProtobufSerializationSchema(SerializationSchema):
 
     def _register(self, element: Message) -> bytes:
         """Register the schema and return the header that Confluent's serializer writes."""
-        from confluent_kafka import schema_registry  # noqa: F401  (parents first, for threads)
+        # Importing a submodule before its packages can fail if another thread is importing them.
+        from confluent_kafka import schema_registry  # noqa: F401
         from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
         from confluent_kafka.serialization import MessageField, SerializationContext
 

@@ -63,7 +63,7 @@ def verifying_context(ca_certificates: str | None = None) -> ssl.SSLContext:
     """
     context = ssl.create_default_context(cadata=ca_certificates)
     # Python 3.13 enables OpenSSL's strict RFC 5280 checks, which can only be disabled together.
-    # One rejects the CAs without key usage that keytool creates and that Java accepts.
+    # These checks reject the CAs without key usage that keytool creates and that Java accepts.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
 

@@ -81,6 +81,18 @@ def run(command: Sequence[str | Path], **environment: str) -> Measured:
         return Measured(wall_s, used_s, stdout.read())
 
 
+def run_on_one_core(runs: Sequence[Callable[[], Measured]]) -> list[Measured]:
+    """Call picklable measuring functions concurrently, with all their processes on one core.
+
+    The speed of a virtual core can vary by 30% within seconds. Processes that share the core are
+    slowed down equally, so the ratio of similar CPU times is precise. Wall times are meaningless.
+    """
+    context, core = multiprocessing.get_context("fork"), max(os.sched_getaffinity(0))
+    with ProcessPoolExecutor(len(runs), context, os.sched_setaffinity, (0, {core})) as pool:
+        futures = [pool.submit(function) for function in runs]
+        return [future.result() for future in futures]
+
+
 def forked(function: Callable[[], object], timeout_s: int) -> Outcome:
     """Call and measure a function in a forked process, which inherits all imported modules."""
     with tempfile.TemporaryFile() as reply, tempfile.TemporaryDirectory() as scratch:

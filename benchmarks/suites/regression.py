@@ -4,23 +4,16 @@ from __future__ import annotations
 
 import os
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 from benchmarks import ROOT, data, measure
 from benchmarks.options import Options
-from benchmarks.results import (
-    BASELINE,
-    FLOWYARN,
-    REGRESSION_RATIO,
-    BenchmarkError,
-    Series,
-    paired_ratios,
-)
+from benchmarks.results import BASELINE, FLOWYARN, BenchmarkError, Series
 from benchmarks.suites import datastream, nexmark
 from benchmarks.suites.nexmark.queries import QUERIES
 
@@ -28,7 +21,7 @@ _CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowy
 
 
 def run(options: Options) -> Iterator[Series]:
-    """Run each program in alternating pairs, with more pairs if it appears to have regressed."""
+    """Run each program with both commits at the same time."""
     assert options.baseline
     names = options.cases([*datastream.JOBS, *QUERIES], quick=[*datastream.JOBS, "q5"])
     scale = 0.02 if options.quick else 1
@@ -42,16 +35,13 @@ def run(options: Options) -> Iterator[Series]:
         with tempfile.TemporaryDirectory() as directory:
             copy = Path(directory, program.name)
             copy.write_text(_adapted(program.read_text(), packages))
-            versions = [(program, {}), (copy, {"PYTHONPATH": str(packages)})]
-            for number in range(3 * options.rounds):
-                if number == options.rounds and (
-                    options.quick or statistics.median(paired_ratios(*pair)) < REGRESSION_RATIO
-                ):
-                    break
-                for index in (0, 1) if number % 2 else (1, 0):
-                    script, environment = versions[index]
-                    cost = measure.run([sys.executable, script, name, path], **environment)
-                    pair[index].values["cpu"].append(cost.cpu_s)
+            runs = [
+                partial(measure.run, [sys.executable, program, name, path]),
+                partial(measure.run, [sys.executable, copy, name, path], PYTHONPATH=str(packages)),
+            ]
+            for _ in range(options.rounds):
+                for series, cost in zip(pair, measure.run_on_one_core(runs), strict=True):
+                    series.values["cpu"].append(cost.cpu_s)
         yield from pair
 
 

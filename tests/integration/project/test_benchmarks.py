@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -32,6 +33,20 @@ with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as server:
 assert cost.output == "done\\n" and cost.cpu_s >= 0.3, cost
 """
 
+#: Opening a named pipe blocks until its other end is opened, so consecutive runs would time out.
+_MEASURE_PAIR = """
+import functools, os, sys
+from benchmarks import measure
+
+program = "import os, sys; open(*sys.argv[1:]); print(sys.argv[2], *os.sched_getaffinity(0))"
+pipe, cores = sys.argv[1], os.sched_getaffinity(0)
+os.mkfifo(pipe)
+command = ["timeout", "60", sys.executable, "-c", program, pipe]
+costs = measure.run_on_one_core([functools.partial(measure.run, [*command, m]) for m in "rw"])
+assert [cost.output.split() for cost in costs] == [[m, str(max(cores))] for m in "rw"], costs
+assert os.sched_getaffinity(0) == cores
+"""
+
 
 def _python(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True)
@@ -39,6 +54,11 @@ def _python(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 def test_measurement_counts_orphans_and_does_not_wait_for_other_children() -> None:
     process = _python("-c", _MEASURE_ORPHAN)
+    assert process.returncode == 0, process.stderr
+
+
+def test_paired_runs_share_one_core_at_the_same_time(tmp_path: Path) -> None:
+    process = _python("-c", _MEASURE_PAIR, str(tmp_path / "pipe"))
     assert process.returncode == 0, process.stderr
 
 

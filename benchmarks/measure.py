@@ -82,10 +82,10 @@ def run(command: Sequence[str | Path], **environment: str) -> Measured:
 
 
 def run_on_one_core(runs: Sequence[Callable[[], Measured]]) -> list[Measured]:
-    """Call picklable measuring functions concurrently, with all their processes on one core.
+    """Call picklable functions concurrently on one core, and return their results in order.
 
-    The speed of a virtual core can vary by 30% within seconds. Processes that share the core are
-    slowed down equally, so the ratio of similar CPU times is precise. Wall times are meaningless.
+    The speed of a virtual core can vary by 30% within seconds. The variation affects all runs
+    while they overlap, so compare only runs of similar length. Wall times include the other runs.
     """
     context, core = multiprocessing.get_context("fork"), max(os.sched_getaffinity(0))
     with ProcessPoolExecutor(len(runs), context, os.sched_setaffinity, (0, {core})) as pool:

@@ -21,7 +21,7 @@ _CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowy
 
 
 def run(options: Options) -> Iterator[Series]:
-    """Run each program with both commits at the same time."""
+    """Run each program with both commits at the same time, on one core."""
     assert options.baseline
     names = options.cases([*datastream.JOBS, *QUERIES], quick=[*datastream.JOBS, "q5"])
     scale = 0.02 if options.quick else 1

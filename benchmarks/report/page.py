@@ -1,6 +1,6 @@
 """Rendering of the benchmark page, its charts, and the figures that other pages quote.
 
-`template.md` describes the methods. Every statement about a result is derived here from the data.
+`template.md` describes the methods. Every statement about the current results is derived here.
 """
 
 from __future__ import annotations
@@ -243,7 +243,7 @@ def _models_overview(section: Section) -> str:
     if ratios:
         sentences.append(
             f"A job with `ML_PREDICT` needs {_range(ratios)} times the CPU of a script that calls "
-            "the model's library directly."
+            "the model's library directly (the median of the rounds' ratios)."
         )
     sentences += [
         f"Between two Kafka topics, such a job has a p99 latency of {_number(p99_ms)} ms "
@@ -297,7 +297,7 @@ def _median_cell(section: Section, case: str, system: str, metric: str) -> str:
     if not (series and (median := series.median(metric))):
         return _cell(series, metric)
     best = min(filter(None, (s.median(metric) for s in section.series if s.case == case)))
-    is_bold = median == best and metric in ("cpu", "cores")
+    is_bold = _number(median) == _number(best) and metric in ("cpu", "cores")
     return f"**{_number(median)}**" if is_bold else _number(median)
 
 
@@ -392,8 +392,9 @@ def _highlight(comparisons: Sequence[_Comparison]) -> str:
     text = (
         f"On Nexmark, flowyarn needs {_multiple(java.mean)} times the CPU of Flink's Java API "
         f"({_multiple(max(java.ratios.values()))} times for the worst query) and "
-        f"{_multiple(sql.mean)} times the CPU of Flink SQL. flowyarn does best on jobs with "
-        "simple lambda functions, which it vectorizes. On these jobs, PyFlink needs "
+        f"{_multiple(sql.mean)} times the CPU of Flink SQL "
+        f"({_multiple(max(sql.ratios.values()))} times for the worst query). flowyarn does best on "
+        "jobs with simple lambda functions, which it vectorizes. On these jobs, PyFlink needs "
         f"{_multiple(1 / lambdas.mean)} times as much CPU as flowyarn. Each overall ratio is the "
         "geometric mean of a benchmark's jobs."
     )

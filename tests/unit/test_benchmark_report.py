@@ -127,6 +127,22 @@ def test_pages_lead_with_the_production_jobs(sections: dict[str, Section], root:
     assert failures(sections) == []
 
 
+def test_costs_that_round_to_the_same_figure_are_both_bold(
+    sections: dict[str, Section], root: Path
+) -> None:
+    page.render(sections | {"production": _production(10.01, 10)}, root)
+    readme = (root / page.README).read_text()
+    assert "| join | flowyarn | **10.0** |" in readme
+    assert "| join | Flink | **10.0** |" in readme
+
+
+def test_readme_states_the_worst_sql_query(sections: dict[str, Section], root: Path) -> None:
+    sections["sql-flat"].series += [_series("q8", "flowyarn", 8), _series("q8", "Flink", 1)]
+    page.render(sections, root)
+    readme = " ".join((root / page.README).read_text().split())
+    assert "1.3 times the CPU of Flink SQL (8.0 times for the worst query)" in readme
+
+
 def test_pages_compare_models_with_their_libraries(
     sections: dict[str, Section], root: Path
 ) -> None:

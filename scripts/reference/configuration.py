@@ -48,8 +48,8 @@ flowyarn ignores an unsupported Flink 1.20 option with a warning if its key star
 the table below.
 
 An `env.java.*` option is rejected if it sets a Java agent, or a Java property for the time zone,
-the locale, the encoding or security. The following options are never ignored, because they
-can affect results or security:
+the locale, the encoding or security. The following options can affect results or security, so
+flowyarn rejects them, except for the strategy `IGNORE`:
 {", ".join(f"`{key}`" for key in EXCEPTIONS)}.
 """
 

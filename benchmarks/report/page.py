@@ -243,7 +243,8 @@ def _models_overview(section: Section) -> str:
     if ratios:
         sentences.append(
             f"A job with `ML_PREDICT` needs {_range(ratios)} times the CPU of a script that calls "
-            "the model's library directly (the median of the rounds' ratios)."
+            "the model's library directly. Each ratio is the median of paired runs, so it can "
+            "differ from the ratio of the table's values."
         )
     sentences += [
         f"Between two Kafka topics, such a job has a p99 latency of {_number(p99_ms)} ms "
@@ -392,9 +393,10 @@ def _highlight(comparisons: Sequence[_Comparison]) -> str:
     text = (
         f"On Nexmark, flowyarn needs {_multiple(java.mean)} times the CPU of Flink's Java API "
         f"({_multiple(max(java.ratios.values()))} times for the worst query) and "
-        f"{_multiple(sql.mean)} times the CPU of Flink SQL "
-        f"({_multiple(max(sql.ratios.values()))} times for the worst query). flowyarn does best on "
-        "jobs with simple lambda functions, which it vectorizes. On these jobs, PyFlink needs "
+        f"{_multiple(sql.mean)} times the CPU of Flink SQL on flat tables "
+        f"({_multiple(max(sql.ratios.values()))} times for the worst query). flowyarn's lead over "
+        "PyFlink is largest on jobs with simple lambda functions, most of which flowyarn "
+        "vectorizes. On these jobs, PyFlink needs "
         f"{_multiple(1 / lambdas.mean)} times as much CPU as flowyarn. Each overall ratio is the "
         "geometric mean of a benchmark's jobs."
     )

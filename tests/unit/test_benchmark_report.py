@@ -140,7 +140,7 @@ def test_readme_states_the_worst_sql_query(sections: dict[str, Section], root: P
     sections["sql-flat"].series += [_series("q8", "flowyarn", 8), _series("q8", "Flink", 1)]
     page.render(sections, root)
     readme = " ".join((root / page.README).read_text().split())
-    assert "1.3 times the CPU of Flink SQL (8.0 times for the worst query)" in readme
+    assert "1.3 times the CPU of Flink SQL on flat tables (8.0 times for the worst query)" in readme
 
 
 def test_pages_compare_models_with_their_libraries(

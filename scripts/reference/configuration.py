@@ -48,9 +48,10 @@ flowyarn ignores an unsupported Flink 1.20 option with a warning if its key star
 the table below.
 
 An `env.java.*` option is rejected if it sets a Java agent, or a Java property for the time zone,
-the locale, the encoding or security. The following options can affect results or security, so
-flowyarn rejects them, except for the strategy `IGNORE`:
+the locale, the encoding or security. flowyarn also rejects the following options, because they can
+affect results or security:
 {", ".join(f"`{key}`" for key in EXCEPTIONS)}.
+As an exception, `table.optimizer.non-deterministic-update.strategy: IGNORE` is accepted.
 """
 
 

@@ -39,7 +39,7 @@ SECTIONS = (
     "yarn",
 )
 #: The sections without which the page can be written.
-OPTIONAL_SECTIONS = ("regression", "production-variants")
+OPTIONAL_SECTIONS = ("regression",)
 
 
 class BenchmarkError(Exception):

@@ -243,8 +243,9 @@ def _models_overview(section: Section) -> str:
     if ratios:
         sentences.append(
             f"A job with `ML_PREDICT` needs {_range(ratios)} times the CPU of a script that calls "
-            "the model's library directly. Each ratio is the median of paired runs, so it can "
-            "differ from the ratio of the table's values."
+            "the model's library directly. Each round measures both the job and the script. The "
+            "ratios are medians over the rounds, so dividing the table's values can yield a "
+            "different ratio."
         )
     sentences += [
         f"Between two Kafka topics, such a job has a p99 latency of {_number(p99_ms)} ms "

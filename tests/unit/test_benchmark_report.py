@@ -217,7 +217,7 @@ def test_page_states_the_commit_of_each_section(sections: dict[str, Section], ro
 
 
 def test_incomplete_or_dirty_results_are_rejected(sections: dict[str, Section]) -> None:
-    del sections["regression"], sections["production-variants"]
+    del sections["regression"]
     check_publishable(sections)
     tpch = sections.pop("tpch")
     with pytest.raises(BenchmarkError, match="no results: tpch"):

@@ -40,9 +40,10 @@ def pickle_program_by_value_if_hooked() -> Iterator[None]:
     import cloudpickle
 
     before = cloudpickle.list_registry_pickle_by_value()
+    # Unlike `list(sys.modules.items())`, `copy` cannot be interrupted by an import.
     modules = [
         module
-        for name, module in list(sys.modules.items())
+        for name, module in sys.modules.copy().items()
         if getattr(module, "__name__", None) == name
         and name not in before
         and name != "__main__"
@@ -68,7 +69,7 @@ def _imports_are_changed() -> bool:
         not name.startswith(expected_prefixes)
         and isinstance(module, ModuleType)
         and str(vars(module).get("__name__")).startswith(_FLOWYARN_PREFIXES)
-        for name, module in list(sys.modules.items())
+        for name, module in sys.modules.copy().items()
     )
 
 

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import gc
 import importlib.abc
 import importlib.util
 import pickle
@@ -55,3 +56,26 @@ def test_modules_are_pickled_by_reference_without_hook(monkeypatch):
     monkeypatch.setattr(sys, "meta_path", finders)
     with pickle_program_by_value_if_hooked():
         assert not cloudpickle.list_registry_pickle_by_value()
+
+
+def test_modules_may_be_imported_during_a_garbage_collection(double, monkeypatch):
+    """On Python 3.11, any allocation can run a finalizer, which may import or switch threads."""
+    # Enough entries to exhaust the free list of tuples, whose reuse starts no collection.
+    for index in range(5_000):
+        monkeypatch.setitem(sys.modules, f"alias_{index}", pickle)
+
+    def import_module(phase, info):
+        monkeypatch.setitem(sys.modules, f"imported_{len(sys.modules)}", pickle)
+
+    thresholds = gc.get_threshold()
+    gc.set_threshold(100)
+    gc.callbacks.append(import_module)
+    try:
+        with pickle_program_by_value_if_hooked():
+            assert "hooked_module" in cloudpickle.list_registry_pickle_by_value()
+        del sys.meta_path[0]
+        with pickle_program_by_value_if_hooked():
+            assert "hooked_module" not in cloudpickle.list_registry_pickle_by_value()
+    finally:
+        gc.callbacks.remove(import_module)
+        gc.set_threshold(*thresholds)

@@ -18,6 +18,8 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
+from flowyarn_engine.rpc.auth import read_secret, rest_token
+
 pytestmark = pytest.mark.integration
 
 
@@ -97,8 +99,10 @@ class Cluster:
             return json.load(answer)
 
     def cancel(self, job_id: str) -> None:
+        # The cluster treats this process as a proxy if it also runs a server for another test.
+        headers = {"Authorization": f"Bearer {rest_token(read_secret(self.directory / 'secret'))}"}
         request = urllib.request.Request(
-            f"{self.rest}/jobs/{job_id}?mode=cancel", method="PATCH", data=b""
+            f"{self.rest}/jobs/{job_id}?mode=cancel", b"", headers, method="PATCH"
         )
         urllib.request.urlopen(request, timeout=DEADLINE_S).close()
 

@@ -24,6 +24,8 @@ from ports import free_port
 from processes import await_condition
 from run_directory import scratch_directory
 
+from flowyarn_engine.rpc.auth import read_secret, rest_token
+
 pytestmark = pytest.mark.integration
 
 HOME = Path(__file__).parents[3]
@@ -251,9 +253,10 @@ def test_job_with_shutdown_on_attached_exit_is_suspended_when_the_client_is_kill
 
 def cancel(cluster: Cluster, job_id: str) -> None:
     url = f"{cluster.rest}/jobs/{job_id}?mode=cancel"
-    urllib.request.urlopen(
-        urllib.request.Request(url, method="PATCH", data=b""), timeout=DEADLINE_S
-    )
+    # The cluster treats this process as a proxy if it also runs a server for another test.
+    token = rest_token(read_secret(cluster.directory / "secret"))
+    request = urllib.request.Request(url, b"", {"Authorization": f"Bearer {token}"}, method="PATCH")
+    urllib.request.urlopen(request, timeout=DEADLINE_S).close()
     cluster.await_state(job_id, "CANCELED")
 
 

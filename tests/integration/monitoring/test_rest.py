@@ -17,6 +17,8 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
+from flowyarn_engine.rpc.auth import read_secret, rest_token
+
 pytestmark = pytest.mark.integration
 
 #: Below, a shape is a type, a dict of shapes by key, a list that contains the shape of all
@@ -335,8 +337,12 @@ def cluster(start_cluster_of_module: Any, tmp_path_factory: pytest.TempPathFacto
 
 @pytest.fixture(scope="module")
 def get(cluster: Any) -> Get:
+    # The cluster treats this process as a proxy if it also runs a server for another test.
+    headers = {"Authorization": f"Bearer {rest_token(read_secret(cluster.directory / 'secret'))}"}
+
     def get(path: str) -> Any:
-        with urllib.request.urlopen(f"http://localhost:{cluster.rest_port}{path}") as answer:
+        url = f"http://localhost:{cluster.rest_port}{path}"
+        with urllib.request.urlopen(urllib.request.Request(url, headers=headers)) as answer:
             text = answer.read()
         return json.loads(text) if answer.headers["content-type"] == JSON else text
 

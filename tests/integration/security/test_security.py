@@ -18,7 +18,6 @@ import stat
 import subprocess
 import sys
 import threading
-import urllib.error
 import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -283,13 +282,23 @@ def test_proxied_request_needs_a_token_even_after_the_original_client_disconnect
     assert int(subprocess.run(command, capture_output=True, check=True).stdout) == status
 
 
-def _own_status(host: str, port: int, **headers: str) -> int:
-    """Return the status of an owner-only request sent from the owner's process."""
-    connection = http.client.HTTPConnection(host, port, timeout=DEADLINE_S)
-    connection.request("GET", "/jobmanager/config", headers=headers)
-    status = connection.getresponse().status
-    connection.close()
-    return status
+OWN_REQUEST = """
+import http.client, json, sys
+
+host, port, path, headers = json.loads(sys.argv[1])
+connection = http.client.HTTPConnection(host, port)
+connection.request("GET", path, headers=headers)
+print(connection.getresponse().status)
+"""
+
+
+def _own_status(host: str, port: int, path: str = "/jobmanager/config", **headers: str) -> int:
+    """Return the status of an owner-only request, sent without a token from a new process.
+
+    The cluster would treat the pytest process as a proxy if it also ran a server for another test.
+    """
+    command = [sys.executable, "-c", OWN_REQUEST, json.dumps([host, port, path, headers])]
+    return int(subprocess.check_output(command, timeout=DEADLINE_S))
 
 
 @pytest.mark.slow
@@ -325,10 +334,7 @@ def test_invalid_log_names_do_not_crash_processes(cluster: Cluster) -> None:
     """The requests are sent by the owner, who is authenticated through the kernel."""
     (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
     for name in ("a" * 300, "%00", "..%2f..%2fsecret", "a%0ab"):
-        with pytest.raises(urllib.error.HTTPError) as caught:
-            cluster.get(f"/taskmanagers/{manager['id']}/logs/{name}")
-        assert caught.value.code == 404
-        caught.value.close()
+        assert _own_status(*cluster.rest, f"/taskmanagers/{manager['id']}/logs/{name}") == 404
 
 
 def test_large_request_bodies_are_not_buffered(cluster: Cluster) -> None:

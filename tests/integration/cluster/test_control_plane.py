@@ -18,8 +18,6 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
-from flowyarn_engine.rpc.auth import read_secret, rest_token
-
 pytestmark = pytest.mark.integration
 
 
@@ -99,12 +97,10 @@ class Cluster:
             return json.load(answer)
 
     def cancel(self, job_id: str) -> None:
-        # The cluster treats this process as a proxy if it also runs a server for another test.
-        headers = {"Authorization": f"Bearer {rest_token(read_secret(self.directory / 'secret'))}"}
-        request = urllib.request.Request(
-            f"{self.rest}/jobs/{job_id}?mode=cancel", b"", headers, method="PATCH"
-        )
-        urllib.request.urlopen(request, timeout=DEADLINE_S).close()
+        """Cancel a job without a token, from a new process because pytest can resemble a proxy."""
+        url = f"{self.rest}/jobs/{job_id}?mode=cancel"
+        code = f"from urllib.request import *; urlopen(Request({url!r}, b'', method='PATCH'))"
+        subprocess.run([sys.executable, "-c", code], check=True, timeout=DEADLINE_S)
 
     def run(
         self, work: str = "time.sleep(0.01)", parallelism: int = 2, wait: str = "RUNNING"

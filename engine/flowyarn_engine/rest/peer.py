@@ -4,8 +4,10 @@ The cluster's owner is trusted without a token on local connections. However, a 
 also originates from one of the owner's processes, and anyone who can reach the tunnel can use it. A
 process that may forward traffic is therefore not treated as the owner.
 
-A process may be forwarding traffic if it has accepted a connection itself. The same is assumed if
-its file descriptors are not visible. An example is sshd after it has switched to the owner's user.
+A process may be forwarding traffic if it holds a listening socket or an accepted connection. A
+listening socket is enough, because a proxy can still forward a request after it has closed its
+client's socket. A process whose file descriptors are not visible is not trusted either. An example
+is sshd after it has switched to the owner's user.
 """
 
 from __future__ import annotations
@@ -22,14 +24,14 @@ from typing import Any, Final, NamedTuple
 
 _IPV4, _IPV6 = "/proc/net/tcp", "/proc/net/tcp6"
 _ESTABLISHED, _LISTENS = "01", "0A"
-_UNIX, _UNIX_CONNECTED = "/proc/net/unix", "03"
+_UNIX, _UNIX_CONNECTED, _UNIX_LISTENS = "/proc/net/unix", "03", "00010000"
 #: The prefix of IPv4-mapped addresses (::ffff:0:0/96) as written in /proc/net/tcp6. The IPv4
 #: connections of Java clients are listed in that table.
 _MAPPED: Final = "0" * 16 + f"{int.from_bytes(bytes.fromhex('0000ffff'), sys.byteorder):08X}"
 #: The names of tunnel programs, which are never trusted as the cluster's owner. They are recognized
-#: by name because `ssh -R` forwards remote clients without accepting a connection: it uses a
-#: connection that it opened itself.
-_TUNNELS: Final = frozenset({"ssh"})
+#: by name because they can forward without listening. `ssh -R` uses a connection that it opened
+#: itself, and socat closes its listening socket after it has accepted a client.
+_TUNNELS: Final = frozenset({"ssh", "socat"})
 
 
 class _Socket(NamedTuple):
@@ -53,52 +55,31 @@ def is_owner(connection: socket.socket | TransportSocket) -> bool:
     # Trust this process itself. It accepts connections, but never forwards requests for others.
     if os.getpid() in holders:
         return True
-    sockets = [*_table(_IPV4), *_table(_IPV6)]
-    ports = {_port(entry.local) for entry in sockets if entry.state == _LISTENS}
-    # Find the accepted sockets, because a process that holds one may be a proxy. Include all TCP
-    # states, not only ESTABLISHED, because a client can half-close its connection to the proxy.
-    accepted = {
-        entry.inode for entry in sockets if entry.state != _LISTENS and _port(entry.local) in ports
-    }
-    accepted.update(_accepted_unix_sockets())
-    listening = {entry.inode for entry in sockets if entry.state == _LISTENS}
-    known_inodes = {entry.inode for entry in sockets}
+    server_sockets = {*_tcp_server_sockets(), *_unix_server_sockets()}
     return all(
-        accepted.isdisjoint(inodes)
-        and _name(pid) not in _TUNNELS
-        and (listening.isdisjoint(inodes) or not _has_reset_connection(pid, known_inodes))
+        server_sockets.isdisjoint(inodes) and _name(pid) not in _TUNNELS
         for pid, inodes in holders.items()
     )
 
 
-def _accepted_unix_sockets() -> Iterator[str]:
-    """Yield the inodes of Unix sockets that appear to be accepted connections.
+def _tcp_server_sockets() -> set[str]:
+    """Return the inodes of listening TCP sockets and of the connections that they accepted."""
+    sockets = [*_table(_IPV4), *_table(_IPV6)]
+    ports = {_port(entry.local) for entry in sockets if entry.state == _LISTENS}
+    # Include all TCP states, because a client can half-close its connection to a proxy.
+    return {entry.inode for entry in sockets if _port(entry.local) in ports}
 
-    These are the sockets that are connected and have an address.
+
+def _unix_server_sockets() -> Iterator[str]:
+    """Yield the inodes of listening Unix sockets and of the connections that they accepted.
+
+    A socket counts as accepted if it is connected and has an address.
     """
     with suppress(FileNotFoundError):
         for line in Path(_UNIX).read_text(errors="replace").splitlines()[1:]:
             fields = line.split()
-            if len(fields) > 7 and fields[5] == _UNIX_CONNECTED:
+            if len(fields) > 7 and (fields[3] == _UNIX_LISTENS or fields[5] == _UNIX_CONNECTED):
                 yield fields[6]
-
-
-def _has_reset_connection(pid: int, known_inodes: set[str]) -> bool:
-    """Return whether a process holds a TCP socket whose connection was reset.
-
-    After a reset, the socket is no longer listed in /proc/net/tcp or tcp6, so its inode is missing
-    from `known_inodes`.
-    """
-    with suppress(OSError):
-        for descriptor in os.scandir(f"/proc/{pid}/fd"):
-            with suppress(OSError):
-                target = os.readlink(descriptor.path)
-                is_unknown = target.startswith("socket:[") and target[8:-1] not in known_inodes
-                if is_unknown and os.getxattr(descriptor, "system.sockprotoname").startswith(
-                    b"TCP"
-                ):
-                    return True
-    return False
 
 
 def peer_user(connection: socket.socket | TransportSocket) -> int | None:

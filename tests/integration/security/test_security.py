@@ -37,6 +37,7 @@ from stranger import as_other_user
 from flowyarn.client.program import check_interpreter
 from flowyarn.system.pip import pip_install
 from flowyarn.system.run_directory import socket_path
+from flowyarn_engine.rpc.auth import page_token, read_secret, rest_token
 
 SCRIPTS = Path(__file__).parents[3] / "scripts"
 MARK = "only-for-its-owner"
@@ -246,8 +247,8 @@ def test_client_connecting_through_a_tunnel_can_only_view_the_job_overview(
 #: Forwards one request after its client has hung up, and prints the response's status.
 LATE_PROXY = """
 import socket, struct, sys
-how, port = sys.argv[1:]
-if how == "unix":
+family, how, port = sys.argv[1:]
+if family == "unix":
     listener = socket.socket(socket.AF_UNIX)
     listener.bind("")
     listener.listen()
@@ -263,8 +264,13 @@ try:
     accepted.recv(1)
 except ConnectionResetError:
     pass
-if how == "no client":
+if how in ("no client", "no sockets"):  # asyncio closes a socket as soon as it is reset
     accepted.close()
+if how in ("no listener", "no sockets", "socat"):
+    listener.close()
+if how == "socat":  # without its `fork` option, socat stops listening after the first client
+    with open("/proc/self/comm", "w") as name:
+        name.write("socat")
 with socket.create_connection(("127.0.0.1", int(port))) as server:
     server.sendall(b"GET /jobmanager/config HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
     print(server.makefile().readline().split()[1])
@@ -273,12 +279,21 @@ with socket.create_connection(("127.0.0.1", int(port))) as server:
 
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
-    "mode, status", [("closed", 401), ("reset", 401), ("unix", 401), ("no client", 200)]
+    "family, mode, status",
+    [
+        ("tcp", "closed", 401),
+        ("tcp", "reset", 401),
+        ("tcp", "no client", 401),
+        ("tcp", "socat", 401),
+        ("tcp", "no sockets", 200),
+        ("unix", "no listener", 401),
+        ("unix", "no client", 401),
+    ],
 )
 def test_proxied_request_needs_a_token_even_after_the_original_client_disconnects(
-    cluster: Cluster, mode: str, status: int
+    cluster: Cluster, family: str, mode: str, status: int
 ) -> None:
-    command = [sys.executable, "-c", LATE_PROXY, mode, str(cluster.port)]
+    command = [sys.executable, "-c", LATE_PROXY, family, mode, str(cluster.port)]
     assert int(subprocess.run(command, capture_output=True, check=True).stdout) == status
 
 
@@ -330,6 +345,12 @@ def test_cluster_owners_browser_is_trusted_only_at_the_host_name_printed_by_flow
     )
 
 
+@pytest.mark.slow(after=1)
+@pytest.mark.parametrize("path", ["exceptions", "checkpoints"])
+def test_owner_reads_failure_causes_without_a_token(cluster: Cluster, path: str) -> None:
+    assert _own_status(*cluster.rest, f"/jobs/{cluster.job_id}/{path}") == 200
+
+
 def test_invalid_log_names_do_not_crash_processes(cluster: Cluster) -> None:
     """The requests are sent by the owner, who is authenticated through the kernel."""
     (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
@@ -366,6 +387,7 @@ class _Careless(http.client.HTTPConnection):
 @pytest.mark.slow
 def test_fuzzed_requests_cause_no_server_errors(cluster: Cluster) -> None:
     """The requests are sent as the owner, so that they get past authentication."""
+    token = page_token(rest_token(read_secret(cluster.cluster.directory / "secret")))
     templates = [
         re.sub(r"\{(\w+)(?::\w+)?\}", "{}", path) for path in _paths(cluster) if "yarn-" not in path
     ]
@@ -405,6 +427,7 @@ def test_fuzzed_requests_cause_no_server_errors(cluster: Cluster) -> None:
             if method == "PUT" and path.endswith(f"/jobs/{cluster.job_id}"):
                 continue  # this request would cancel the job
             connection.putrequest(method, "/" + target.lstrip("/"), skip_accept_encoding=True)
+            connection.putheader("Authorization", f"Bearer {token}")
             for name, value in {**rng.choice(headers), "Content-Length": str(len(body))}.items():
                 connection.putheader(name, value)
             try:

@@ -60,7 +60,8 @@ class ProcessSettings:
         """Capture the current settings, as seen by the calling thread."""
         return cls(
             values={
-                (module, write): getattr(sys.modules[module], read)()
+                # `import_module` waits if another thread is still importing the module.
+                (module, write): getattr(import_module(module), read)()
                 for module, read, write in _SETTINGS
                 if module in sys.modules  # a module that is not loaded has its default settings
             },
@@ -82,9 +83,10 @@ class ProcessSettings:
 
 
 def _loggers() -> dict[str, LoggerSettings]:
+    # Unlike `list(items())`, `copy` cannot be interrupted by a thread that creates a logger.
     loggers = {
         name: logger
-        for name, logger in list(logging.root.manager.loggerDict.items())
+        for name, logger in logging.root.manager.loggerDict.copy().items()
         if isinstance(logger, logging.Logger)
     }
     settings = {

@@ -11,6 +11,7 @@ import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY, without_hadoop_directory
@@ -101,8 +102,10 @@ def _is_unavailable(error: Exception) -> bool:
     """Return whether the error means that a REST server is temporarily unavailable."""
     from pyiceberg.exceptions import ServiceUnavailableError
 
-    requests = sys.modules.get("requests.exceptions")
-    if requests is None or isinstance(error, requests.SSLError):
+    if "requests" not in sys.modules:
+        return False
+    requests = import_module("requests").exceptions  # waits for an import by another thread
+    if isinstance(error, requests.SSLError):
         return False
     return isinstance(error, (ServiceUnavailableError, requests.ConnectionError, requests.Timeout))
 
@@ -116,8 +119,9 @@ def _foreign_errors() -> tuple[type[Exception], ...]:
     ]
     library_errors: list[type[Exception]] = [OSError, ValueError]
     for module, name in (("sqlalchemy.exc", "SQLAlchemyError"), ("thrift.Thrift", "TException")):
-        if module in sys.modules:
-            library_errors.append(getattr(sys.modules[module], name))
+        # The class is missing while another thread imports its module.
+        if error_type := getattr(sys.modules.get(module), name, None):
+            library_errors.append(error_type)
     return (
         *[error_type for error_type in pyiceberg_types if issubclass(error_type, Exception)],
         *library_errors,

@@ -179,7 +179,7 @@ class SqlSessions(Gateway):
 
     def close_idle(self) -> None:
         """Close the sessions that have exceeded the idle timeout."""
-        for handle, session in list(self._sessions.items()):
+        for handle, session in self._sessions.copy().items():
             if self._idle_s and time.monotonic() - session.used_s > self._idle_s:
                 self._sessions.pop(handle, None)
                 session.close()

@@ -60,7 +60,7 @@ class SqlCompleter(Completer):
 
     def clear_cache(self) -> None:
         """Drop the cached names, which a statement may have changed."""
-        for key, names in list(self._responses.items()):
+        for key, names in self._responses.copy().items():
             if names is not None:
                 del self._responses[key]
 

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import decimal
+import gc
 import logging
 import pickle
 import sys
@@ -46,3 +47,21 @@ def test_only_root_and_modified_loggers_are_captured(monkeypatch):
     loggers = ProcessSettings.of_this_process().loggers
     assert loggers["flow_changed"] == LoggerSettings(logging.DEBUG, True, False, False)
     assert "flow_unchanged" not in loggers and "" in loggers
+
+
+def test_loggers_may_be_created_during_a_garbage_collection(monkeypatch):
+    # Enough entries to exhaust the free list of tuples, whose reuse starts no collection.
+    loggers = {f"logger_{index}": logging.root for index in range(5_000)}
+    monkeypatch.setattr(logging.root.manager, "loggerDict", loggers)
+
+    def create_logger(phase, info):
+        logging.getLogger(f"logger_{len(loggers)}")
+
+    thresholds = gc.get_threshold()
+    gc.set_threshold(100)
+    gc.callbacks.append(create_logger)
+    try:
+        assert "" in ProcessSettings.of_this_process().loggers
+    finally:
+        gc.callbacks.remove(create_logger)
+        gc.set_threshold(*thresholds)

@@ -243,9 +243,9 @@ def _models_overview(section: Section) -> str:
     if ratios:
         sentences.append(
             f"A job with `ML_PREDICT` needs {_range(ratios)} times the CPU of a script that calls "
-            "the model's library directly. Each round measures both the job and the script. The "
-            "ratios are medians over the rounds, so dividing the table's values can yield a "
-            "different ratio."
+            "the model's library directly. The benchmark runs the job and the script in pairs and "
+            "reports the median of the pairs' CPU ratios. Dividing the table's values can "
+            "therefore yield a different ratio."
         )
     sentences += [
         f"Between two Kafka topics, such a job has a p99 latency of {_number(p99_ms)} ms "

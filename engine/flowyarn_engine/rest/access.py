@@ -21,6 +21,7 @@ On loopback, the kernel reports which user opened a connection (`peer.py`). The 
 therefore need a token only for the `TOKEN` level. Browsers are an exception, because they run
 untrusted code. A browser counts as the owner only if it uses the host name that was generated for
 the web UI (`page_host`). No other party can have stored content in the browser under that name.
+A process that may be a proxy does not count as the owner.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ A process may be forwarding traffic if it holds a listening socket or an accepte
 listening socket is enough, because a proxy can still forward a request after it has closed its
 client's socket. A process whose file descriptors are not visible is not trusted either. An example
 is sshd after it has switched to the owner's user.
+
+The detection is incomplete. For example, an accepted TCP connection is recognized only while its
+port still has a listener.
 """
 
 from __future__ import annotations

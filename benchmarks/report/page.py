@@ -248,8 +248,8 @@ def _models_overview(section: Section) -> str:
             "therefore yield a different ratio."
         )
     sentences += [
-        f"Between two Kafka topics, such a job has a p99 latency of {_number(p99_ms)} ms "
-        f"({series.case})."
+        "An `ML_PREDICT` job that reads from and writes to Kafka has a p99 latency of "
+        f"{_number(p99_ms)} ms ({series.case})."
         for series in section.series
         if (p99_ms := series.median("p99"))
     ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 import re
+import shutil
 import subprocess
 import sys
 import threading
@@ -12,17 +13,18 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from xml.etree import ElementTree
 
 import run_directory
 import startup
 from pytest import ExitCode
 
 from tests.runner import coverage_report
+from tests.runner.reports import Case, read_cases, time_table
 from tests.runner.stages import ALL, ROOT, SUITES, Stage, UnavailableError, stages
 from tests.runner.supervisor import leaked_processes, supervise
 
 _OPTIONS_WITH_A_PATH = ("--deselect", "--ignore", "--ignore-glob")
+_SLOWEST_FILES_SHOWN = 10
 
 
 @dataclass(frozen=True)
@@ -34,12 +36,14 @@ class Request:
         targets: Directories, files or test ids that narrow the selection.
         pytest_arguments: All arguments that `scripts/test` does not know.
         coverage: Whether to measure coverage.
+        reports: The directory for the JUnit reports and the time per test file.
     """
 
     suites: Sequence[str]
     targets: Sequence[str]
     pytest_arguments: Sequence[str]
     coverage: bool
+    reports: Path
 
     @property
     def exit_first(self) -> bool:
@@ -55,9 +59,19 @@ class Result:
     stage: str
     exit_code: int = ExitCode.NO_TESTS_COLLECTED
     duration_s: float = 0
-    passed: int = 0
-    failed_tests: list[str] = field(default_factory=list)
-    skip_reasons: list[str] = field(default_factory=list)
+    cases: list[Case] = field(default_factory=list)
+
+    @property
+    def passed(self) -> int:
+        return sum(case.outcome == "passed" for case in self.cases)
+
+    @property
+    def failed_tests(self) -> list[str]:
+        return [f"{case.file}::{case.name}" for case in self.cases if case.outcome == "failed"]
+
+    @property
+    def skip_reasons(self) -> list[str]:
+        return [case.skip_reason for case in self.cases if case.outcome == "skipped"]
 
     @property
     def failed(self) -> bool:
@@ -75,7 +89,7 @@ def parse(arguments: Sequence[str]) -> Request:
     """Parse the command line. Exit with code 2 if it is invalid."""
     parser = argparse.ArgumentParser(
         prog="scripts/test",
-        usage="%(prog)s [--all] [--suite NAME] [--skip NAME] [--coverage] [pytest arguments]",
+        usage="%(prog)s [options] [pytest arguments]",
         description="Run the core suite, which needs only Python, or other suites.\n"
         "Paths and -k select tests within these suites.",
         epilog="suites:\n"
@@ -86,7 +100,7 @@ def parse(arguments: Sequence[str]) -> Request:
     parser.add_argument(
         "--all",
         action="store_true",
-        help="run all suites except extended and kubernetes (downloads servers, and installs "
+        help="run the suites of CI (downloads servers, and installs "
         "Debian packages if run as root)",
     )
     for option, verb in (("--suite", "run"), ("--skip", "omit")):
@@ -95,10 +109,18 @@ def parse(arguments: Sequence[str]) -> Request:
             option, action="append", default=[], choices=SUITES, metavar="NAME", help=usage
         )
     parser.add_argument("--coverage", action="store_true", help="report coverage by package")
+    parser.add_argument(
+        "--reports",
+        type=Path,
+        default=ROOT / "build" / "test-reports",
+        metavar="DIR",
+        help="directory for the JUnit reports and the time per test file "
+        "(default: build/test-reports)",
+    )
     options, others = parser.parse_known_args(arguments)
 
     if any(argument.startswith(("--junitxml", "--junit-xml")) for argument in others):
-        parser.error("--junitxml is not supported, because each stage would overwrite the file")
+        parser.error("--junitxml is not supported, because each stage has a report; use --reports")
 
     targets, pytest_arguments = [], []
     directories = [ROOT / path for stage in stages() for path in stage.paths]
@@ -114,7 +136,7 @@ def parse(arguments: Sequence[str]) -> Request:
             parser.error(f"no tests in {argument}")
     selected = {*(ALL if options.all else ()), *options.suite} or {"core"}
     suites = [name for name in SUITES if name in selected and name not in options.skip]
-    return Request(suites, targets, pytest_arguments, options.coverage)
+    return Request(suites, targets, pytest_arguments, options.coverage, options.reports)
 
 
 def _is_test_path(path: Path) -> bool:
@@ -144,6 +166,7 @@ def _run(request: Request, run: Path) -> int:
     started = time.monotonic()
     selected = [stage for stage in stages() if targets_of(stage, request)]
     results = [Result(stage.name) for stage in selected]
+    request.reports.mkdir(parents=True, exist_ok=True)
     threads = []
     for stage, result in zip(selected, results, strict=True):
         if stage.in_background and len(selected) > 1:
@@ -195,13 +218,14 @@ def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged
                 os.write(sys.stdout.fileno(), stage.name.encode() + b": " + line)
             result.exit_code = _wait(process)
         if report.exists():
-            _read_report(report, result)
+            result.cases = list(read_cases(report))
+            shutil.copy(report, request.reports)
         elif not result.failed:  # for example, a test called os._exit(0)
             print("error: pytest exited before the end of its tests", file=sys.stderr)
             result.exit_code = ExitCode.INTERNAL_ERROR
     except UnavailableError as error:
         result.exit_code = ExitCode.OK
-        result.skip_reasons.append(str(error))
+        result.cases = [Case(stage.paths[0], "", "skipped", 0, str(error), ())]
     except subprocess.CalledProcessError as error:
         print(f"error: cannot set up {stage.name}: {error}", file=sys.stderr)
     result.duration_s = time.monotonic() - started
@@ -215,15 +239,14 @@ def _wait(process: subprocess.Popen[bytes]) -> int:
         raise
 
 
-def _read_report(report: Path, result: Result) -> None:
-    for case in ElementTree.parse(report).iter("testcase"):
-        skipped = case.find("skipped")
-        if case.find("failure") is not None or case.find("error") is not None:
-            result.failed_tests.append(f"{case.get('classname')}::{case.get('name')}")
-        elif skipped is not None and skipped.get("type") != "pytest.xfail":
-            result.skip_reasons.append(skipped.get("message", ""))
-        elif case.get("name"):  # an unfinished test has no name
-            result.passed += 1
+def _report_times(request: Request, results: Sequence[Result]) -> None:
+    """Write the time per test file, and print the slowest files of a large run."""
+    header, *files = time_table({result.stage: result.cases for result in results})
+    path = request.reports / "times.txt"
+    path.write_text("\n".join([header, *files, ""]))
+    if len(files) > _SLOWEST_FILES_SHOWN:
+        print(f"\nscripts/test: slowest files (all are in {path})")
+        print(header, *files[:_SLOWEST_FILES_SHOWN], sep="\n")
 
 
 def _summarize(
@@ -234,6 +257,7 @@ def _summarize(
     duration_s: float,
 ) -> int:
     """Print the summary, and return the exit code."""
+    _report_times(request, results)
     print(f"\nscripts/test: summary after {duration_s:.0f} s")
     for result in results:
         if result.exit_code == ExitCode.NO_TESTS_COLLECTED:
@@ -262,5 +286,5 @@ def _summarize(
         for name in omitted:
             print(f"  scripts/test --suite {name:<15}{SUITES[name]}")
         if set(omitted) & set(ALL):
-            print("`scripts/test --all` runs every suite except extended and kubernetes.")
+            print("`scripts/test --all` runs the suites of CI.")
     return 1 if leaks or is_empty or any(result.failed for result in results) else 0

@@ -14,6 +14,7 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
+from tests.runner.reports import read_cases
 from tests.runner.stages import stages
 
 pytestmark = pytest.mark.integration
@@ -28,7 +29,7 @@ def start(directory: Path, *arguments: str, program: str = "") -> subprocess.Pop
     command = [sys.executable, "-c", program] if program else [ROOT / "scripts" / "test"]
     environ = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     return subprocess.Popen(
-        [*command, SAMPLES, "-p", "no:cacheprovider", *arguments],
+        [*command, SAMPLES, "-p", "no:cacheprovider", "--reports", directory, *arguments],
         cwd=ROOT,
         env={**environ, "SAMPLE_DIRECTORY": str(directory)},
         stdout=subprocess.PIPE,
@@ -114,6 +115,9 @@ def test_summary_reports_failures_skips_retries_and_omitted_suites(tmp_path: Pat
     assert "retried: 1\n  sample in " in summary and ": error: port is taken\n" in summary
     assert "scripts/test --suite hadoop" in summary
     assert "scripts/test --suite external" not in summary
+    assert len(list(read_cases(tmp_path / "integration.xml"))) == 6
+    _header, line = (tmp_path / "times.txt").read_text().splitlines()
+    assert line.split()[1:] == ["6", "integration", str(SAMPLES.relative_to(ROOT))]
 
 
 @pytest.mark.slow

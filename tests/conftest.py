@@ -13,7 +13,7 @@ import pytest
 from hypothesis import settings
 from run_directory import scratch_directory
 
-pytest_plugins = ["server_pool", "suites", "tests.flink.conformance"]
+pytest_plugins = ["server_pool", "suites", "time_limits", "tests.flink.conformance"]
 
 # A shell ignores SIGINT for a pytest run in the background, and processes that tests start would
 # inherit that. Restore the default handler.

@@ -47,4 +47,5 @@ SUITES = {
     "scale": Suite("scale", "CPU time of the JobManager with up to 10,000 subtasks", 1),
     "large-state": Suite("large_state", "Recovery and rescaling with 10 GB of state", 1),
     "mirror": Suite("mirror", "CPU time of reading an Iceberg table after 1,440 commits", 21),
+    "time-limits": Suite("time_limits", "Recovery times and other durations that tests record", 1),
 }

@@ -7,7 +7,6 @@ import json
 import re
 import resource
 import signal
-import statistics
 import subprocess
 import sys
 import time
@@ -19,6 +18,7 @@ import pytest
 from deadline import DEADLINE_S
 from firewalled_client import check_web_proxy
 from hadoop import Hadoop, User, wait_until
+from time_limits import TimeLimit
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
@@ -193,10 +193,8 @@ def test_sql_queries_run_on_session(alice: User, session: str) -> None:
     assert session in result.stderr
 
 
-def test_flow_list_runs_without_a_jvm_and_uses_little_cpu_time(alice: User, session: str) -> None:
-    """`flow list` takes 0.5 s on an idle machine. The baseline is a typical HTTP client's
-    imports.
-    """
+def test_flow_list_runs_without_a_jvm(alice: User, session: str, time_limit: TimeLimit) -> None:
+    """The limit of the CPU time is relative to the imports of a typical HTTP client."""
     no_tools = {"PATH": "/nonexistent", "JAVA_HOME": "/nonexistent"}
 
     def listed() -> None:
@@ -207,10 +205,10 @@ def test_flow_list_runs_without_a_jvm_and_uses_little_cpu_time(alice: User, sess
         imports = "import asyncio, click, json, ssl, urllib.request"
         subprocess.run([sys.executable, "-c", imports], check=True)
 
-    # The speed of a shared core changes by half within seconds, so only adjacent runs are
-    # comparable, and a single pair can still be an outlier.
-    ratios = [processor_time(listed) / processor_time(baseline) for _ in range(9)]
-    assert statistics.median(ratios) < 3, ratios
+    # The speed of a shared core changes by half within seconds, so the runs alternate.
+    pairs = [(processor_time(listed), processor_time(baseline)) for _ in range(3)]
+    listed_s, baseline_s = map(min, zip(*pairs, strict=True))
+    time_limit.record("CPU time", listed_s, 3 * baseline_s)
 
 
 def processor_time(call: Callable[[], object]) -> float:

@@ -11,6 +11,7 @@ import pytest
 from hadoop_hosts import EXPIRY_S, Hdfs, Kafka, Yarn
 from hosts import Network
 from requirements import require_java
+from time_limits import TimeLimit
 from yarn_job import NODE_SITE, YarnJob
 
 pytestmark = pytest.mark.extended
@@ -29,12 +30,15 @@ def running() -> Iterator[tuple[Yarn, YarnJob]]:
             yield yarn, job
 
 
-def test_old_attempt_that_can_still_write_is_fenced(running: tuple[Yarn, YarnJob]) -> None:
+def test_old_attempt_that_can_still_write_is_fenced(
+    running: tuple[Yarn, YarnJob], time_limit: TimeLimit
+) -> None:
     yarn, job = running
     node, attempts = job.master_node(), len(yarn.attempts(job.application_id))
     others = [other for other in yarn.nodes if other is not node]
     with hosts.partition(node, yarn.resource_manager, *others):
-        assert job.output.progress(time.monotonic() + EXPIRY_S) + EXPIRY_S < RECOVERY_S
+        recovery_s = EXPIRY_S + job.output.progress(time.monotonic() + EXPIRY_S)
+        time_limit.record("recovery", recovery_s, RECOVERY_S)
         assert job.master_node() is not node
     yarn.await_nodes()
     job.await_end_of_earlier_attempts()
@@ -42,11 +46,13 @@ def test_old_attempt_that_can_still_write_is_fenced(running: tuple[Yarn, YarnJob
     assert len(yarn.attempts(job.application_id)) == attempts + 1
 
 
-def test_job_resumes_on_another_node_after_a_crash(running: tuple[Yarn, YarnJob]) -> None:
+def test_job_resumes_on_another_node_after_a_crash(
+    running: tuple[Yarn, YarnJob], time_limit: TimeLimit
+) -> None:
     yarn, job = running
     node = job.master_node()
     node.crash()
-    assert job.output.progress() < RECOVERY_S
+    time_limit.record("recovery", job.output.progress(), RECOVERY_S)
     assert job.master_node() is not node
     assert job.output.problems() == []
     node.boot()

@@ -9,6 +9,7 @@ import hosts
 import pytest
 from host_cluster import RESTART_DELAY_S, HostCluster, Job, data_connections
 from hosts import Connection, Fault, Host
+from time_limits import TimeLimit
 
 TIMEOUT_S = 5
 #: The limit from a fault that only a timeout reveals until the output resumes.
@@ -46,14 +47,12 @@ def assert_names_both_ends(message: str, first: Host, second: Host) -> None:
 @pytest.mark.extended(after=1)
 @pytest.mark.parametrize("fault", ["producer-reset", "dropped", "consumer-reset"])
 def test_job_without_checkpoints_fails_instead_of_losing_records(
-    cluster: HostCluster, fault: str
+    cluster: HostCluster, fault: str, time_limit: TimeLimit
 ) -> None:
     job = cluster.submit(sources=1, checkpoints=False)
     connection = only_connection(job)
-    with FAULTS[fault](connection):
-        started = time.monotonic()
+    with FAULTS[fault](connection), time_limit.measure("detection", 2 * TIMEOUT_S):
         job.await_state("FAILED")
-        assert time.monotonic() - started < 2 * TIMEOUT_S
     assert_names_both_ends(job.failures()[0], connection.host, connection.peer)
     assert job.output.problems_after_end() == []
 
@@ -61,12 +60,12 @@ def test_job_without_checkpoints_fails_instead_of_losing_records(
 @pytest.mark.extended(after=1)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_job_with_checkpoints_restarts_while_the_connection_stays_broken(
-    cluster: HostCluster, fault: str
+    cluster: HostCluster, fault: str, time_limit: TimeLimit
 ) -> None:
     job = cluster.submit(sources=1)
     connection = only_connection(job)
     FAULTS[fault](connection)
-    assert job.output.progress() < RECOVERY_S
+    time_limit.record("recovery", job.output.progress(), RECOVERY_S)
     [failure] = job.failures()
     assert_names_both_ends(failure, connection.host, connection.peer)
     assert job.output.problems() == []
@@ -74,16 +73,14 @@ def test_job_with_checkpoints_restarts_while_the_connection_stays_broken(
 
 @pytest.mark.extended
 @pytest.mark.parametrize("fault", ["dropped", "producer-reset"])
-def test_idle_connection_is_probed(cluster: HostCluster, fault: str) -> None:
+def test_idle_connection_is_probed(cluster: HostCluster, fault: str, time_limit: TimeLimit) -> None:
     job = cluster.submit(sources=1, checkpoints=False)
     connection = only_connection(job)
     connection.host.run("touch /tmp/idle")
     time.sleep(2 * TIMEOUT_S)
     assert job.failures() == [], "a healthy connection must stay open without records"
-    with FAULTS[fault](connection):
-        started = time.monotonic()
+    with FAULTS[fault](connection), time_limit.measure("detection", 2 * TIMEOUT_S):
         failure = job.await_failure()
-        assert time.monotonic() - started < 2 * TIMEOUT_S
     assert_names_both_ends(failure, connection.host, connection.peer)
     assert job.output.problems_after_end() == []
 

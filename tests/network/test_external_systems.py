@@ -17,6 +17,7 @@ from host_cluster import HostCluster, Job
 from hosts import Network
 from processes import await_condition
 from requirements import require_java
+from time_limits import TimeLimit
 
 from flowyarn.connectors.kafka.coordinators import KafkaCoordinators
 from flowyarn.system.dead_connections import TIMEOUT_S
@@ -86,7 +87,9 @@ def test_connection_times_out_if_it_is_dropped_but_not_if_the_server_is_slow() -
 
 
 @pytest.mark.extended
-def test_request_on_a_dropped_connection_does_not_restart_its_timeout() -> None:
+def test_request_on_a_dropped_connection_does_not_restart_its_timeout(
+    time_limit: TimeLimit,
+) -> None:
     with Network(["client", "server"]) as network:
         client, server = network["client"], network["server"]
         with server.entered(), socket.create_server((server.address, 0)) as listener:
@@ -96,7 +99,9 @@ def test_request_on_a_dropped_connection_does_not_restart_its_timeout() -> None:
             with listener.accept()[0]:
                 hosts.drop_connections(*client.connections_to(server))
                 process.wait(DEADLINE_S)
-        assert TIMEOUT_S <= float((client.directory / "log").read_text()) < 1.5 * TIMEOUT_S
+        detection_s = float((client.directory / "log").read_text())
+        assert detection_s >= TIMEOUT_S
+        time_limit.record("detection", detection_s, 1.5 * TIMEOUT_S)
 
 
 @pytest.mark.extended
@@ -166,20 +171,21 @@ def kafka_job(cluster: HostCluster) -> tuple[Kafka, Job]:
 
 
 @pytest.mark.extended
-def test_kafka_sink_replaces_evicted_connections(kafka_job: tuple[Kafka, Job]) -> None:
+def test_kafka_sink_replaces_evicted_connections(
+    kafka_job: tuple[Kafka, Job], time_limit: TimeLimit
+) -> None:
     broker, job = kafka_job
     clients = [job.cluster.job_manager, *job.cluster.task_managers]
     for _ in range(3):  # a producer lives for only one checkpoint
         hosts.drop_connections(*(end for c in clients for end in c.connections_to(broker.host)))
-        since = time.monotonic()
-        job.output.progress()
-        assert job.output.problems() == []
-        assert time.monotonic() - since < RECOVERY_S
+        with time_limit.measure("recovery", RECOVERY_S):
+            job.output.progress()
+            assert job.output.problems() == []
 
 
 @pytest.mark.extended
 def test_transaction_that_a_zombie_begins_after_a_restart_is_aborted(
-    kafka_job: tuple[Kafka, Job],
+    kafka_job: tuple[Kafka, Job], time_limit: TimeLimit
 ) -> None:
     broker, job = kafka_job
     switch, [worker] = job.cluster.network.switch, job.cluster.task_managers
@@ -202,17 +208,17 @@ def test_transaction_that_a_zombie_begins_after_a_restart_is_aborted(
     zombie.begin_transaction()
     zombie.produce("output", "0 0 0 0")
     assert zombie.flush(DEADLINE_S) == 0
-    assert job.output.progress() < RECOVERY_S
+    time_limit.record("recovery", job.output.progress(), RECOVERY_S)
     assert job.output.problems() == []
 
 
 @pytest.mark.extended
 def test_checkpoints_continue_after_connections_to_the_name_node_are_evicted(
-    cluster: HostCluster,
+    cluster: HostCluster, time_limit: TimeLimit
 ) -> None:
     hdfs = Hdfs(cluster.network, data_nodes=1)
     job = cluster.submit(1, options={"execution.checkpointing.dir": f"{hdfs.url}/checkpoints"})
     job.output.progress()
     hosts.drop_connections(*cluster.job_manager.connections_to(hdfs.name_node))
-    assert job.output.progress() < RECOVERY_S
+    time_limit.record("recovery", job.output.progress(), RECOVERY_S)
     assert job.output.problems() == []

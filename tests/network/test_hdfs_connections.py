@@ -13,6 +13,7 @@ from host_cluster import RESTART_DELAY_S, HostCluster, Job
 from hosts import Network
 from processes import await_condition
 from requirements import require_java
+from time_limits import TimeLimit
 
 pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("hdfs_on_hosts")]
 
@@ -42,7 +43,9 @@ def job() -> Iterator[Job]:
 
 
 @pytest.mark.parametrize("fault", ["drop_connections", "reset"])
-def test_broken_connection_to_the_data_node_does_not_block_the_sink(job: Job, fault: str) -> None:
+def test_broken_connection_to_the_data_node_does_not_block_the_sink(
+    job: Job, fault: str, time_limit: TimeLimit
+) -> None:
     network = job.cluster.network
     worker, data_node = network["tm1"], network["datanode1"]
     # The delay keeps each connection open for several seconds.
@@ -51,14 +54,16 @@ def test_broken_connection_to_the_data_node_does_not_block_the_sink(job: Job, fa
         time.sleep(3)  # the pipeline is set up, and the sink waits for an acknowledgment
         await_condition(lambda: worker.connections_to(data_node))
         getattr(hosts, fault)(*worker.connections_to(data_node))
-    assert job.output.progress() < RECOVERY_S
+    time_limit.record("recovery", job.output.progress(), RECOVERY_S)
     assert job.output.problems() == []
 
 
 @pytest.mark.parametrize("server", ["namenode", "datanode1"])
-def test_output_resumes_soon_after_a_long_partition(job: Job, server: str) -> None:
+def test_output_resumes_soon_after_a_long_partition(
+    job: Job, server: str, time_limit: TimeLimit
+) -> None:
     cluster = job.cluster
     with hosts.partition(cluster.network[server], cluster.job_manager, *cluster.task_managers):
         time.sleep(70)
-    assert job.output.progress() < RECOVERY_S
+    time_limit.record("recovery", job.output.progress(), RECOVERY_S)
     assert job.output.problems() == []

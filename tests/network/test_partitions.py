@@ -10,6 +10,7 @@ import pytest
 from host_cluster import RESTART_DELAY_S, HostCluster, Job
 from hosts import Fault, Host
 from processes import await_condition
+from time_limits import TimeLimit
 
 TIMEOUT_S = 5
 #: The limit from the end of a fault until the output resumes.
@@ -34,15 +35,16 @@ def is_named(host: Host, message: str) -> bool:
 
 @pytest.mark.extended(after=1)
 @pytest.mark.parametrize("fault", FAULTS)
-def test_output_resumes_after_a_long_fault_between_task_managers(fault: str) -> None:
+def test_output_resumes_after_a_long_fault_between_task_managers(
+    fault: str, time_limit: TimeLimit
+) -> None:
     with HostCluster(2, heartbeat_timeout_s=TIMEOUT_S) as cluster:
         job = running_job(cluster)
         with FAULTS[fault](*cluster.task_managers):
-            started = time.monotonic()
-            failure = job.await_failure()
-            assert time.monotonic() - started < 2 * TIMEOUT_S
+            with time_limit.measure("detection", 2 * TIMEOUT_S):
+                failure = job.await_failure()
             time.sleep(RESTART_DELAY_S + 1)  # the restarted tasks cannot connect either
-        assert job.output.progress() < RECOVERY_S
+        time_limit.record("recovery", job.output.progress(), RECOVERY_S)
         assert all(is_named(host, failure) for host in cluster.task_managers), failure
         assert "heartbeat.timeout" in failure
         assert job.output.problems() == []
@@ -50,47 +52,50 @@ def test_output_resumes_after_a_long_fault_between_task_managers(fault: str) -> 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("fault", FAULTS)
-def test_output_resumes_after_a_long_fault_toward_the_job_manager(fault: str) -> None:
+def test_output_resumes_after_a_long_fault_toward_the_job_manager(
+    fault: str, time_limit: TimeLimit
+) -> None:
     with HostCluster(2, heartbeat_timeout_s=TIMEOUT_S) as cluster:
         job = running_job(cluster)
         with FAULTS[fault](cluster.task_managers[0], cluster.job_manager):
-            started = time.monotonic()
-            job.await_failure()
-            assert time.monotonic() - started < 3 * TIMEOUT_S
+            with time_limit.measure("detection", 3 * TIMEOUT_S):
+                job.await_failure()
             time.sleep(TIMEOUT_S)
-        assert job.output.progress() < RECOVERY_S
+        time_limit.record("recovery", job.output.progress(), RECOVERY_S)
         assert is_named(cluster.task_managers[0], job.failures()[0]), job.failures()
         assert job.output.problems() == []
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("peer", ["tm2", "jm1"])
-def test_output_resumes_soon_after_a_minute_of_partition(peer: str) -> None:
+def test_output_resumes_soon_after_a_minute_of_partition(peer: str, time_limit: TimeLimit) -> None:
     """Exponential backoff, in TCP or in flowyarn, would wait for up to another minute."""
     with HostCluster(2, heartbeat_timeout_s=TIMEOUT_S) as cluster:
         job = running_job(cluster)
         with hosts.partition(cluster.network["tm1"], cluster.network[peer]):
             time.sleep(65)
-        assert job.output.progress() < RECOVERY_S
+        time_limit.record("recovery", job.output.progress(), RECOVERY_S)
         assert job.output.problems() == []
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("peer", ["tm2", "jm1"])
-def test_partition_shorter_than_the_timeout_causes_no_restart(peer: str) -> None:
+def test_partition_shorter_than_the_timeout_causes_no_restart(
+    peer: str, time_limit: TimeLimit
+) -> None:
     """After 28 s, TCP's next retransmission is more than 20 s away."""
     options = {"heartbeat.interval": "1 s"}
     with HostCluster(2, heartbeat_timeout_s=300, options=options) as cluster:
         job = running_job(cluster)
         with hosts.partition(cluster.network["tm1"], cluster.network[peer]):
             time.sleep(28)
-        assert job.output.progress() < RECOVERY_S
+        time_limit.record("recovery", job.output.progress(), RECOVERY_S)
         assert job.failures() == []
         assert job.output.problems() == []
 
 
 @pytest.mark.extended
-def test_output_continues_over_slow_and_lossy_links() -> None:
+def test_output_continues_over_slow_and_lossy_links(time_limit: TimeLimit) -> None:
     with HostCluster(2, heartbeat_timeout_s=30) as cluster:
         job = running_job(cluster)
         first, *others = [*cluster.task_managers, cluster.job_manager]
@@ -99,13 +104,13 @@ def test_output_continues_over_slow_and_lossy_links() -> None:
             hosts.lose_packets(first, *others, fraction=0.02),
         ):
             for _ in range(5):
-                assert job.output.progress() < RECOVERY_S
+                time_limit.record("recovery", job.output.progress(), RECOVERY_S)
         assert job.failures() == []
         assert job.output.problems() == []
 
 
 @pytest.mark.extended
-def test_job_outlasts_a_shortage_of_slots_after_a_host_has_crashed() -> None:
+def test_job_outlasts_a_shortage_of_slots_after_a_host_has_crashed(time_limit: TimeLimit) -> None:
     options = {"slot.request.timeout": "3 s"}
     with HostCluster(2, heartbeat_timeout_s=TIMEOUT_S, options=options) as cluster:
         job = running_job(cluster)
@@ -117,5 +122,5 @@ def test_job_outlasts_a_shortage_of_slots_after_a_host_has_crashed() -> None:
         host.boot()
         cluster.start(host)
         cluster.await_task_managers(2)
-        assert job.output.progress() < RECOVERY_S
+        time_limit.record("recovery", job.output.progress(), RECOVERY_S)
         assert job.output.problems() == []

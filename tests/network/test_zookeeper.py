@@ -10,6 +10,7 @@ from host_cluster import RESTART_DELAY_S, ZOOKEEPER_PORT, HostCluster, start_zoo
 from hosts import Network
 from processes import await_condition
 from requirements import require_java
+from time_limits import TimeLimit
 
 from flowyarn.common.configuration import Configuration
 from flowyarn_engine.rpc.zookeeper import session
@@ -36,7 +37,9 @@ def test_session_opens_although_the_first_server_is_silent(monkeypatch: pytest.M
             assert opened.exists("/")
 
 
-def test_standby_takes_over_from_a_leader_that_cannot_reach_zookeeper() -> None:
+def test_standby_takes_over_from_a_leader_that_cannot_reach_zookeeper(
+    time_limit: TimeLimit,
+) -> None:
     with HostCluster(2, heartbeat_timeout_s=TIMEOUT_S, job_managers=2) as cluster:
         assert cluster.zookeeper is not None
         job = cluster.submit()
@@ -45,11 +48,11 @@ def test_standby_takes_over_from_a_leader_that_cannot_reach_zookeeper() -> None:
             leader = cluster.job_manager
             with hosts.partition(leader, cluster.zookeeper):
                 await_condition(lambda: cluster.job_manager is not leader, pause_s=0.5)  # noqa: B023
-                assert job.output.progress() < RECOVERY_S
+                time_limit.record("recovery", job.output.progress(), RECOVERY_S)
         assert job.output.problems() == []
 
 
-def test_standby_takes_over_soon_after_a_long_outage_of_zookeeper() -> None:
+def test_standby_takes_over_soon_after_a_long_outage_of_zookeeper(time_limit: TimeLimit) -> None:
     with HostCluster(2, heartbeat_timeout_s=TIMEOUT_S, job_managers=2) as cluster:
         assert cluster.zookeeper is not None
         job = cluster.submit()
@@ -60,5 +63,5 @@ def test_standby_takes_over_soon_after_a_long_outage_of_zookeeper() -> None:
         time.sleep(110)
         start_zookeeper(cluster.zookeeper)
         # ZooKeeper restores the old leader's session, which then expires after 10 s.
-        assert job.output.progress() < 10 + RECOVERY_S
+        time_limit.record("recovery", job.output.progress(), 10 + RECOVERY_S)
         assert job.output.problems() == []

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from deadline import HOUR_S
+from deadline import DEADLINE_S, HOUR_S
 from processes import has_exited
 
 from flowyarn.errors import ClusterError
@@ -31,7 +31,7 @@ def run(test: Callable[[ZygoteClient], Awaitable[None]]) -> None:
         zygote = ZygoteClient()
         zygote.start()
         try:
-            async with asyncio.timeout(20):
+            async with asyncio.timeout(DEADLINE_S):
                 await test(zygote)
         finally:
             await zygote.close()

@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.serialization import SimpleStringSchema
 from flowyarn.connectors import socket_table
@@ -17,7 +18,6 @@ from flowyarn.table import EnvironmentSettings, TableEnvironment
 from tests.flink.engines import Flowyarn
 
 SCORES = "name STRING, score INT"
-DEADLINE_S = 30
 
 
 @pytest.fixture

@@ -125,7 +125,7 @@ def test_blob_download_ends_with_a_silent_link(monkeypatch: pytest.MonkeyPatch) 
         tm = await connect(address, SECRET, timeout_s=0.1)
         for _ in ("during the download", "before the download"):
             with pytest.raises(ClusterUnreachableError, match="sent no heartbeat"):
-                await asyncio.wait_for(tm.fetch_blob("big"), 5)
+                await asyncio.wait_for(tm.fetch_blob("big"), DEADLINE_S)
         await tm.close()
 
     monkeypatch.setattr(ControlServer, "_fetch_blob", hang)

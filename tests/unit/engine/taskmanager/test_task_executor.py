@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from msgspec.structs import replace
 
 from flowyarn.common.configuration import Configuration
@@ -88,7 +89,7 @@ class Leader:
 
     async def expect(self, kind: str) -> pb.ToJobManager:
         """Wait for the first message of the given kind, then remove and return it."""
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             while True:
                 for message in self.received:
                     if message.WhichOneof("message") == kind:

@@ -5,6 +5,7 @@ import sys
 
 import click
 import pytest
+from time_limits import TimeLimit
 
 from flowyarn.cli.kubernetes_session import kubernetes_session
 from flowyarn.cli.main import COMMANDS, cli, flow
@@ -34,7 +35,7 @@ def cpu_s(program: str) -> tuple[float, subprocess.CompletedProcess[str]]:
 
 
 @pytest.mark.slow
-def test_help_is_fast_and_imports_no_heavy_modules():
+def test_help_imports_no_heavy_modules(time_limit: TimeLimit):
     program = (
         "import sys; from flowyarn.cli.main import flow; code = flow(['--help']); "
         "heavy = {'flowyarn_engine', 'pyarrow', 'grpc', 'skein', 'numpy', 'google', 'yaml'}; "
@@ -47,7 +48,7 @@ def test_help_is_fast_and_imports_no_heavy_modules():
         assert "Run jobs:" in done.stdout
         taken_s.append(used_s)
         bare_s.append(cpu_s("import click")[0])
-    assert min(taken_s) < HELP_TIMES_CLICK * min(bare_s)
+    time_limit.record("CPU time", min(taken_s), HELP_TIMES_CLICK * min(bare_s))
 
 
 def test_version_option_prints_version(capsys):

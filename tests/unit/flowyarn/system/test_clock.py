@@ -5,7 +5,7 @@ from flowyarn.system.clock import ManualClock, SystemClock
 
 def test_system_clock_returns_wall_and_monotonic_time():
     clock = SystemClock()
-    assert abs(clock.now_ms() - time.time() * 1_000) < 1_000
+    assert time.time() * 1_000 - 1 <= clock.now_ms() <= time.time() * 1_000 + 1
     assert clock.monotonic_ms() <= clock.monotonic_ms()
 
 

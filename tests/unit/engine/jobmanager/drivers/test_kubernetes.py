@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.kubernetes.api import KubernetesError
 from flowyarn.kubernetes.pods import avoiding_nodes
@@ -63,7 +64,7 @@ class Listener:
         self.events.append(("waits", reason))
 
     async def hears(self, *words: str) -> None:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while words not in self.events:
                 await asyncio.sleep(0.005)
 
@@ -103,7 +104,7 @@ class Running:
 
 
 async def until(condition: Any) -> None:
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while not condition():
             await asyncio.sleep(0.005)
 

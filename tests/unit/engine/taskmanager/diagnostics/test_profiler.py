@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
+from time_limits import TimeLimit
 
 from flowyarn.records import batch
 from flowyarn_engine.operators.current_task import current, task_of
@@ -77,7 +79,7 @@ def test_waiting_function_is_reported_with_line_and_subtask() -> None:
     assert lines[-1].owner == pb.LIBRARY
 
 
-def test_busy_function_is_reported_with_cpu_time() -> None:
+def test_busy_function_is_reported_with_cpu_time(time_limit: TimeLimit) -> None:
     def compute(there: threading.Event, leave: threading.Event) -> None:
         there.set()
         while not leave.is_set():
@@ -92,14 +94,18 @@ def test_busy_function_is_reported_with_cpu_time() -> None:
             done.set()
 
         usual_s = sys.getswitchinterval()
+        started_s = time.perf_counter()
         profiler.begin(pb.Profile(request_id="7", duration_ms=300), answered)
         assert done.wait(DEADLINE_S)
+        elapsed_ms = (time.perf_counter() - started_s) * 1000
     assert sys.getswitchinterval() == usual_s
     [answer] = answers
     task_stacks = [stack for stack in answer.stacks if stack.vertex_id == TASK.vertex_id]
     wall_ms = sum(stack.wall_ms for stack in task_stacks)
-    assert wall_ms == pytest.approx(300, rel=0.5)
-    assert sum(stack.cpu_ms for stack in task_stacks) > wall_ms / 2
+    cpu_ms = sum(stack.cpu_ms for stack in task_stacks)
+    assert 0 < cpu_ms <= wall_ms <= elapsed_ms
+    time_limit.record("deviation from the requested duration", abs(wall_ms - 300) / 1000, 0.15)
+    time_limit.record("time reported as waiting", (wall_ms - cpu_ms) / 1000, wall_ms / 2000)
 
 
 def test_idle_threads_without_task_are_omitted() -> None:

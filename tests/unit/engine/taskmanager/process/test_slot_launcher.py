@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.frames import FrameDecoder, encode
@@ -33,7 +34,7 @@ class Pair:
 def run(test: Callable[[Pair], Awaitable[None]]) -> None:
     async def main() -> None:
         pair = Pair()
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             await test(pair)
         pair.process.close()
 

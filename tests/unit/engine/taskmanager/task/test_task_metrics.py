@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from time_limits import TimeLimit
 
 from flowyarn.common.time import NO_TIMESTAMP, Time
 from flowyarn.datastream.operator_specs import FieldAggregate, MapSpec, WindowSpec
@@ -107,7 +108,7 @@ def waits(value: int) -> int:
 
 @pytest.mark.parametrize(("function", "part"), [(computes, "Computing"), (waits, "Waiting")])
 def test_busy_time_is_split_into_computing_time_waiting_time_and_engine_overhead(
-    function: Callable[[int], int], part: str
+    function: Callable[[int], int], part: str, time_limit: TimeLimit
 ) -> None:
     gate = Gate(0)
     task, _ = make_task(MapSpec(function=function), gate)
@@ -120,7 +121,9 @@ def test_busy_time_is_split_into_computing_time_waiting_time_and_engine_overhead
         values[f"busy{activity}TimeMsPerSecond"] for activity in ("Computing", "Waiting", "Engine")
     ]
     assert sum(parts) == pytest.approx(values["busyTimeMsPerSecond"])
-    assert values[f"busy{part}TimeMsPerSecond"] > 0.6 * sum(parts)
+    part_ms = values[f"busy{part}TimeMsPerSecond"]
+    assert part_ms > 0
+    time_limit.record("other activities per busy second", 1 - part_ms / sum(parts), 0.4)
 
 
 def test_input_backlog_is_reported_as_a_record_count_and_an_estimated_processing_time() -> None:

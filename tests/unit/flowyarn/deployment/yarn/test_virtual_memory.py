@@ -1,9 +1,9 @@
 import socket
-import time
 from dataclasses import replace
 from typing import Any
 
 import pytest
+from time_limits import TimeLimit
 
 from flowyarn.deployment.yarn import virtual_memory
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
@@ -118,13 +118,12 @@ def test_settings_are_those_of_a_node_or_the_resource_manager_or_the_client(
 
 
 def test_silent_node_does_not_delay_the_deployment(
-    yarn: Any, hadoop: HadoopConfiguration, monkeypatch: pytest.MonkeyPatch
+    yarn: Any, hadoop: HadoopConfiguration, monkeypatch: pytest.MonkeyPatch, time_limit: TimeLimit
 ) -> None:
     monkeypatch.setattr(virtual_memory, "NODE_TIMEOUT_S", 0.05)
     serve(yarn, {RATIO: "4"})
     with socket.create_server(("127.0.0.1", 0)) as silent:
         add_node(yarn, f"127.0.0.1:{silent.getsockname()[1]}")
-        started_s = time.monotonic()
-        check = find_check(hadoop, ResourceManager(hadoop))
-        assert time.monotonic() - started_s < TIMEOUT_S
+        with time_limit.measure("lookup", TIMEOUT_S):
+            check = find_check(hadoop, ResourceManager(hadoop))
     assert check is not None and check.source == "the ResourceManager"

@@ -6,6 +6,7 @@ import datetime
 import time
 
 import pytest
+from time_limits import TimeLimit
 
 from flowyarn.common import Row, Types
 from flowyarn.errors import TypeMismatchError
@@ -17,14 +18,16 @@ from tests.support.sql.stepwise import StepwiseQuery
 
 
 @pytest.mark.slow
-def test_join_handles_unknown_retractions_in_linear_time() -> None:
+def test_join_ignores_many_unknown_retractions(time_limit: TimeLimit) -> None:
     sql = "SELECT * FROM (SELECT k, CAST(v AS DOUBLE) AS x FROM c) AS c JOIN d ON c.k = d.k"
     with StepwiseQuery(sql, {}) as query:
         changes = [(DELETE, key, key, 0) for key in range(24_000)]
         started_s = time.process_time()
         query.change("c", *changes)
         # Comparing each row with all earlier rows of the batch takes about 20 s.
-        assert time.process_time() - started_s < 5
+        time_limit.record("CPU time", time.process_time() - started_s, 5)
+        query.insert("d", (1, 1, 0))
+        assert query.changes == []
 
 
 def unbuffered_environment() -> StreamTableEnvironment:

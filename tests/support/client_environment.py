@@ -13,6 +13,7 @@ import sysconfig
 import venv
 from collections.abc import Sequence
 from importlib import metadata
+from importlib.util import cache_from_source
 from pathlib import Path
 
 from packaging.requirements import Requirement
@@ -23,10 +24,7 @@ def create_client_environment(prefix: Path, *extras: str, packages: Sequence[str
     venv.create(prefix, symlinks=True)
     # pip installs the requirements of jobs (`-pyreq`).
     for distribution in _with_dependencies(f"flowyarn[{','.join(extras)}]", "pip", *packages):
-        for file in distribution.files or ():
-            source = Path(os.path.normpath(file.locate()))
-            if not source.is_file():
-                continue
+        for source in _installed_files(distribution):
             target = prefix / source.relative_to(sys.prefix)
             target.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(source, target)
@@ -34,6 +32,13 @@ def create_client_environment(prefix: Path, *extras: str, packages: Sequence[str
                 scripts = os.fsencode(sysconfig.get_path("scripts"))
                 target.write_bytes(source.read_bytes().replace(scripts, os.fsencode(target.parent)))
     return prefix
+
+
+def _installed_files(distribution: metadata.Distribution) -> list[Path]:
+    paths = {os.path.normpath(file.locate()) for file in distribution.files or ()}
+    # The metadata does not list bytecode that was compiled after the installation.
+    paths |= {cache_from_source(path) for path in paths if path.endswith(".py")}
+    return [Path(path) for path in sorted(paths) if os.path.isfile(path)]
 
 
 def _with_dependencies(*names: str) -> list[metadata.Distribution]:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import pty
+import shlex
 import shutil
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -19,10 +21,12 @@ HOME = Path(__file__).parents[3]
 
 #: A fake `.venv/bin/python`. Its `pip install` prints a line and waits for the file `finish`.
 #: Without the trap, bash ignores a SIGINT that arrives while `sleep` is exiting normally.
-PYTHON = """#!/bin/bash
+PYTHON = f"""#!/bin/bash
 trap 'exit 1' INT
 case "$*" in
+    *tomllib*) exec {shlex.quote(sys.executable)} "$@" ;;
     *"pip install"*)
+        echo "$*" >> pip.calls
         echo $$ > pip.pid
         sleep 0.5
         echo "Collecting something"
@@ -32,10 +36,12 @@ esac
 
 
 @pytest.fixture
-def checkout(tmp_path: Path) -> Path:
+def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.delenv("FLOW_LOCKED", raising=False)
     names = (
         "scripts/install",
         "pyproject.toml",
+        "setup.py",
         "flowyarn/version.py",
         "flowyarn/native/kernel.pyx",
     )
@@ -88,3 +94,22 @@ def test_ctrl_c_terminates_pip(checkout: Path) -> None:
     os.close(terminal)
     pip = Path("/proc", (checkout / "pip.pid").read_text().strip())
     await_condition(lambda: not pip.exists())
+
+
+def test_extensions_are_built_again_only_after_a_change(checkout: Path) -> None:
+    def pip_calls(*options: str) -> str:
+        (checkout / "pip.calls").write_text("")
+        subprocess.run(["scripts/install", *options], cwd=checkout, timeout=DEADLINE_S, check=True)
+        return (checkout / "pip.calls").read_text()
+
+    (checkout / "finish").touch()
+    assert pip_calls().endswith(" -e .\n")
+
+    [call] = pip_calls("--dev").splitlines()
+    assert " -e " not in call
+    requirements = (checkout / call.split(" -r ")[1]).read_text().splitlines()
+    assert {"pytest", "skein==0.8.2"} <= set(requirements)
+    assert pip_calls("--dev") == pip_calls() == ""
+
+    (checkout / "flowyarn/native/kernel.pyx").write_text("changed")
+    assert pip_calls("--dev").endswith(" -e .[dev]\n")

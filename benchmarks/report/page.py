@@ -61,8 +61,6 @@ _METRICS = {
     "memory": "Memory",
 }
 _PER_RECORD = "µs per record"
-#: The smallest loss that the README lists. The rounds of one case often differ by this much.
-_NOTABLE_RATIO = 1.2
 _LAYOUTS = {
     "production": _Layout(
         "Kafka-to-Kafka jobs",
@@ -150,11 +148,10 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
         "losses": _losses(comparisons, sections),
         "conditions": _conditions(sections),
     }
-    losses = _notable_losses(comparisons, sections)
     template = Template(Path(__file__).with_name("template.md").read_text())
     files = {
         PAGE: template.substitute(fields),
-        README: _with_blocks(root / README, **overviews, files=_highlight(cpu), losses=losses),
+        README: _with_blocks(root / README, highlights=_highlights(comparisons, sections)),
         COMPARISON: _with_blocks(root / COMPARISON, **overviews, summary=summary),
         **{CHARTS / f"{name}.svg": svg for name, svg in _charts(cpu)},
     }
@@ -350,31 +347,6 @@ def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section])
     return "\n\n".join(parts)
 
 
-def _notable_losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section]) -> str:
-    """Return the README's table, which has the largest loss of each comparison."""
-    rows = []
-    for c in comparisons:
-        losses = _losses_without_ratio(sections[c.section], c.peer, c.metric)
-        if (ratio := c.ratios[case := c.worst_first[0]]) >= _NOTABLE_RATIO:
-            losses[case] = f"{factor(ratio)} times {c.peer}'s"
-        rows += [[c.title, case, _METRICS[c.metric], loss] for case, loss in losses.items()]
-    text = (
-        "The table shows flowyarn's worst case for each benchmark, metric and other system. "
-        f"Losses below {_NOTABLE_RATIO - 1:.0%} are omitted."
-    )
-    version = sections["production"].setup.get("flowyarn")
-    if outdated := [
-        layout.title
-        for name, layout in _LAYOUTS.items()
-        if name in sections and sections[name].setup.get("flowyarn") != version
-    ]:
-        text += (
-            f" These benchmarks were not measured with version {version}: {'; '.join(outdated)}."
-        )
-    table = _table(["Benchmark", "Worst case", "Metric", "flowyarn"], rows)
-    return f"{textwrap.fill(text, 100)}\n\n{table}"
-
-
 def _losses_without_ratio(section: Section, peer: str, metric: str) -> dict[str, str]:
     """Return the reason for each lost case in which one of the two systems has no median."""
     overloaded = _overloaded_cases(section, peer) if metric in ("cores", "p99") else []
@@ -386,22 +358,39 @@ def _losses_without_ratio(section: Section, peer: str, metric: str) -> dict[str,
     }
 
 
-def _highlight(comparisons: Sequence[_Comparison]) -> str:
-    """Return the README's sentences about the benchmarks that read files."""
-    by_name = {(c.section, c.peer): c for c in comparisons}
-    java, sql = by_name["nexmark", FLINK], by_name["sql-flat", FLINK]
-    lambdas = by_name["datastream", PYFLINK]
-    text = (
-        f"On Nexmark, flowyarn needs {_multiple(java.mean)} times the CPU of Flink's Java API "
-        f"({_multiple(max(java.ratios.values()))} times for the worst query) and "
-        f"{_multiple(sql.mean)} times the CPU of Flink SQL on flat tables "
-        f"({_multiple(max(sql.ratios.values()))} times for the worst query). flowyarn's lead over "
-        "PyFlink is largest on jobs with simple lambda functions, most of which flowyarn "
-        "vectorizes. On these jobs, PyFlink needs "
-        f"{_multiple(1 / lambdas.mean)} times as much CPU as flowyarn. Each overall ratio is the "
-        "geometric mean of a benchmark's jobs."
-    )
-    return textwrap.fill(text, 100)
+def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Section]) -> str:
+    """Return the README's sentences, which explain its chart and state the worst losses."""
+    production = sections["production"]
+    to_flink = production.ratios(FLINK, "cpu").values()
+    of_pyflink = [1 / ratio for ratio in production.ratios(PYFLINK, "cpu").values()]
+    sentences = [
+        f"On a backlog in Kafka, flowyarn needs {_range(to_flink)} times the CPU of Flink's Java "
+        "API or SQL."
+    ]
+    if of_pyflink:
+        sentences.append(
+            f"With Python functions, PyFlink needs {_range(of_pyflink)} times flowyarn's CPU."
+        )
+    if overloaded := _overloaded_cases(production, FLINK):
+        sentences.append(f"Unlike Flink, flowyarn cannot keep up with: {'; '.join(overloaded)}.")
+
+    def worst_ratio(comparison: _Comparison) -> float:
+        return max(comparison.ratios.values())
+
+    losses = sorted((c for c in comparisons if worst_ratio(c) > 1), key=worst_ratio, reverse=True)
+    if losses:
+        sentences.append(f"flowyarn's worst loss in any benchmark is {_worst_case(losses[0])}.")
+    if (to_flink_losses := [c for c in losses if c.peer == FLINK]) and losses[0].peer != FLINK:
+        sentences.append(f"Its worst loss to Flink is {_worst_case(to_flink_losses[0])}.")
+    return textwrap.fill(" ".join(sentences), 100, break_on_hyphens=False)
+
+
+def _worst_case(comparison: _Comparison) -> str:
+    case = comparison.worst_first[0]
+    metric = _METRICS[comparison.metric]
+    metric = metric if metric.startswith("CPU") else metric.lower()
+    cost = f"{factor(comparison.ratios[case])} times {comparison.peer}'s {metric}"
+    return f'{cost} ({comparison.title}, case "{case}")'
 
 
 def _charts(comparisons: Sequence[_Comparison]) -> Iterator[tuple[str, str]]:

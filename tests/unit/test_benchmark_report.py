@@ -99,10 +99,7 @@ def test_results_appear_in_page_chart_and_readme(sections: dict[str, Section], r
     assert "| Nexmark SQL, Kafka | Flink | CPU time | 1 of 2 | q5 (8.0×) |" in text
     assert "| q5 | 8.00 (7.00–90.0) | 1.00 | **8.00** |" in text
     readme = " ".join((root / page.README).read_text().split())
-    assert "PyFlink needs 20 times as much CPU" in readme
-    assert "| Nexmark SQL, Kafka | q5 | CPU time | 8.0 times Flink's |" in readme
-    assert "| Nexmark DataStream |" not in readme  # no case is lost
-    assert "0.5 times the CPU of Flink's Java API (0.5 times for the worst query)" in readme
+    assert 'is 8.0 times Flink\'s CPU time (Nexmark SQL, Kafka, case "q5").' in readme
     overview = ElementTree.parse(root / page.CHARTS / "overview.svg")
     axis = overview.findall("{*}path[@class='mark']")[-1]
     [_, bar] = overview.findall("{*}rect[@class='loss']")
@@ -115,7 +112,7 @@ def test_pages_lead_with_the_production_jobs(sections: dict[str, Section], root:
     assert overloaded
     overloaded.error = OVERLOADED
     page.render(sections, root)
-    for path in (page.README, page.COMPARISON, page.PAGE):
+    for path in (page.COMPARISON, page.PAGE):
         text = " ".join((root / path).read_text().split())
         lead = text.index("flowyarn needs 6.0 times Flink's CPU on a backlog")
         assert lead < min(text.find(word) % len(text) for word in ("times as much CPU", "× less"))
@@ -131,23 +128,27 @@ def test_costs_that_round_to_the_same_figure_are_both_bold(
     sections: dict[str, Section], root: Path
 ) -> None:
     page.render(sections | {"production": _production(10.01, 10)}, root)
-    readme = (root / page.README).read_text()
-    assert "| join | flowyarn | **10.0** |" in readme
-    assert "| join | Flink | **10.0** |" in readme
+    text = (root / page.PAGE).read_text()
+    assert "| join | flowyarn | **10.0** |" in text
+    assert "| join | Flink | **10.0** |" in text
 
 
-def test_readme_states_the_worst_sql_query(sections: dict[str, Section], root: Path) -> None:
+def test_readme_states_the_worst_loss_and_the_worst_loss_to_flink(
+    sections: dict[str, Section], root: Path
+) -> None:
     sections["sql-flat"].series += [_series("q8", "flowyarn", 8), _series("q8", "Flink", 1)]
+    sections["tpch"].series += [_series("q9", "flowyarn", 9), _series("q9", "DuckDB", 1)]
     page.render(sections, root)
     readme = " ".join((root / page.README).read_text().split())
-    assert "1.3 times the CPU of Flink SQL on flat tables (8.0 times for the worst query)" in readme
+    assert "in any benchmark is 9.0 times DuckDB's CPU time (TPC-H," in readme
+    assert "to Flink is 8.0 times Flink's CPU time (Nexmark SQL, flat tables," in readme
 
 
 def test_pages_compare_models_with_their_libraries(
     sections: dict[str, Section], root: Path
 ) -> None:
     page.render(sections, root)
-    for path in (page.README, page.COMPARISON, page.PAGE):
+    for path in (page.COMPARISON, page.PAGE):
         text = " ".join((root / path).read_text().split())
         assert "`ML_PREDICT` needs 1.3 to 1.6 times the CPU of a script" in text
         assert "p99 latency of 170 ms (Forest, 1,000 rows/s)" in text
@@ -163,23 +164,10 @@ def test_losses_without_a_ratio_are_listed(sections: dict[str, Section], root: P
     overloaded.error = OVERLOADED
     sections["recovery"].series += [_series("q3", "flowyarn", 1), _series("q3", "Flink", -0.01)]
     page.render(sections, root)
-    readme, reason = (
-        (root / page.README).read_text(),
-        "measurable, while Flink's is below the noise",
-    )
-    assert "| join, 20,000 records/s | p99 latency | cannot keep up |" in readme
-    assert f"| q3 | Time | {reason} |" in readme
-    assert f"| Time | 1 of 3 | q3 ({reason}) |" in (root / page.PAGE).read_text()
-
-
-def test_readme_names_the_benchmarks_of_another_version(
-    sections: dict[str, Section], root: Path
-) -> None:
-    for name, section in sections.items():
-        section.setup["flowyarn"] = "1.0" if name == "tpch" else "2.0"
-    page.render(sections, root)
     readme = " ".join((root / page.README).read_text().split())
-    assert "were not measured with version 2.0: TPC-H." in readme
+    assert "flowyarn cannot keep up with: join, 20,000 records/s." in readme
+    reason = "measurable, while Flink's is below the noise"
+    assert f"| Time | 1 of 3 | q3 ({reason}) |" in (root / page.PAGE).read_text()
 
 
 def test_wrong_result_is_reported_and_excluded(sections: dict[str, Section], root: Path) -> None:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
+import signal
+import subprocess
+import sys
 from pathlib import Path
 from uuid import uuid4
 
 import pytest
-from doc_pages import DOCS, run_page
+from doc_pages import DOCS, file_of, run_page
 from kafka_server import KafkaServer
+from processes import await_condition
 
 pytestmark = pytest.mark.integration
 
@@ -49,3 +54,26 @@ def test_exactly_once_tutorial_commits_each_window_once_and_cleans_up(
     page = DOCS / "tutorials" / "kafka-exactly-once.md"
     run_page(page, tmp_path, replacements=replacements, environ=environ)
     assert list(tmp_path.iterdir()) == []
+
+
+def test_readme_job_writes_its_documented_message(
+    kafka: KafkaServer, replacements: dict[str, str], tmp_path: Path
+) -> None:
+    script = file_of("../README.md", "clicks.sql")
+    for old, new in replacements.items():
+        script = script.replace(old, new)
+    (tmp_path / "clicks.sql").write_text(script)
+    clicks = kafka.new_topic(name=replacements["shop-"] + "clicks")
+    page_views = kafka.new_topic(name=replacements["shop-"] + "page-views")
+    times = ["2026-01-01 12:00:10", "2026-01-01 12:00:50", "2026-01-01 12:01:10"]
+    kafka.write(clicks, [json.dumps({"page": "/home", "ts": ts}) for ts in times])
+
+    command = [Path(sys.executable).with_name("flow"), "sql", "-f", "clicks.sql"]
+    with subprocess.Popen(command, cwd=tmp_path) as job:
+        try:
+            await_condition(lambda: job.poll() is not None or kafka.read(page_views))
+        finally:
+            job.send_signal(signal.SIGINT)
+
+    messages = [message.value().decode() for message in kafka.read(page_views)]
+    assert messages == file_of("../README.md", "Topic shop-page-views").splitlines()

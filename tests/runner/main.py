@@ -198,15 +198,18 @@ def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged
     targets, report = targets_of(stage, request), run / f"{stage.name}.xml"
     arguments = [f"--junitxml={report}"]
     if stage.project == ROOT:
-        suites = stage.collects or [name for name in stage.suites if name in request.suites]
+        suites = [name for name in stage.suites if name in request.suites]
         arguments.append(f"--suites={','.join(suites)}")
-    if any(os.path.isdir(target) for target in targets) and "--pdb" not in request.pytest_arguments:
+    has_several_files = len({t.partition("::")[0] for t in targets}) > 1 or os.path.isdir(
+        targets[0]
+    )
+    if has_several_files and "--pdb" not in request.pytest_arguments:
         arguments += stage.parallel_options
     launcher = coverage_report.pytest_launcher(run) if request.coverage else ["-m", "pytest"]
     result.exit_code = ExitCode.INTERNAL_ERROR
     try:
         with stage.set_up() as interpreter:
-            arguments += [*interpreter.arguments, *request.pytest_arguments, *targets]
+            arguments += [*request.pytest_arguments, *targets]
             process = subprocess.Popen(
                 [*interpreter.command, *launcher, *arguments],
                 cwd=stage.project,
@@ -286,5 +289,5 @@ def _summarize(
         for name in omitted:
             print(f"  scripts/test --suite {name:<15}{SUITES[name]}")
         if set(omitted) & set(ALL):
-            print("`scripts/test --all` runs the suites of CI.")
+            print("`scripts/test --all` runs the suites of CI. See also `scripts/full-test`.")
     return 1 if leaks or is_empty or any(result.failed for result in results) else 0

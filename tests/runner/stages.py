@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
-import sysconfig
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -21,12 +19,12 @@ SUITES = {
     "hadoop": "HDFS and YARN, with and without Kerberos",
     "network": "network faults between hosts made from namespaces; needs root",
     "plugins": "the packages in plugins/",
-    "oldest-python": "unit tests on this machine's oldest supported Python",
-    "extended": "more cases, server versions, clients and faults; required before a release",
+    "extended": "more cases, server versions, clients and faults",
+    "sanitizers": "the C extensions under AddressSanitizer and UBSan",
     "kubernetes": "real pods; needs root and micromamba",
 }
 #: The suites of `--all`.
-ALL = [name for name in SUITES if name not in ("extended", "kubernetes")]
+ALL = [name for name in SUITES if name not in ("extended", "sanitizers", "kubernetes")]
 
 
 class UnavailableError(Exception):
@@ -35,10 +33,9 @@ class UnavailableError(Exception):
 
 @dataclass(frozen=True)
 class Interpreter:
-    """The Python that runs pytest, with additional pytest arguments and environment variables."""
+    """The Python that runs pytest, with additional environment variables."""
 
     command: Sequence[str] = (sys.executable,)
-    arguments: Sequence[str] = ()
     environ: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -50,9 +47,8 @@ class Stage:
         name: The name in the summary.
         suites: Selecting one of these suites selects the stage.
         paths: The tests to collect, relative to the repository.
-        parallel_options: The xdist options. They are not used if the user names only files.
+        parallel_options: The xdist options. They are not used if the user names only one file.
         set_up: Installs what the stage needs. It may raise `UnavailableError`.
-        collects: The suites whose tests are run. By default, the selected ones of `suites`.
         project: The directory of the pytest configuration.
         in_background: Whether the stage runs at the same time as the others.
     """
@@ -62,7 +58,6 @@ class Stage:
     paths: Sequence[str]
     parallel_options: Sequence[str] = ()
     set_up: Callable[[], AbstractContextManager[Interpreter]] = lambda: nullcontext(Interpreter())
-    collects: Sequence[str] | None = None
     project: Path = ROOT
     in_background: bool = False
 
@@ -85,14 +80,7 @@ def stages() -> list[Stage]:
         Stage("integration", general, ["tests/integration", "tests/parity"], waiting),
         Stage("network", ["network", "extended"], ["tests/network"], waiting),
         *map(_plugin_stage, plugins),
-        Stage(
-            "oldest-python",
-            ["oldest-python"],
-            ["tests/unit"],
-            computing,
-            set_up=_oldest_python,
-            collects=["core"],
-        ),
+        Stage("sanitizers", ["sanitizers"], ["tests/sanitizers"]),
         Stage("kubernetes", ["kubernetes"], ["tests/kubernetes"], set_up=_kubernetes),
     ]
 
@@ -115,43 +103,6 @@ def _plugin_stage(plugin: Path) -> Stage:
 
     tests = str(plugin.relative_to(ROOT) / "tests")
     return Stage(plugin.name, ["plugins"], [tests], set_up=install, project=plugin)
-
-
-@contextmanager
-def _oldest_python() -> Iterator[Interpreter]:
-    version, python = min(_supported_pythons())
-    if version == sys.version_info[:3]:
-        raise UnavailableError(
-            f"needs Python 3.11 or later, but older than {sys.version.split()[0]}"
-        )
-    venv = ROOT / ".venv-oldest"
-    # RocksDB is the same in both environments, and two tests inspect where packages are installed.
-    arguments = ["-k", "not rocksdb and not layers and not import_hooks"]
-    if version[:2] == sys.version_info[:2]:
-        # Patch releases can share packages. They differ in the standard library and in pickling,
-        # not in the results of operators and queries.
-        subprocess.run([python, "-m", "venv", "--without-pip", "--clear", venv], check=True)
-        [site_packages] = venv.glob("lib/python3.*/site-packages")
-        shared = sysconfig.get_path("purelib")
-        (site_packages / "shared.pth").write_text(f"import site; site.addsitedir({shared!r})\n")
-        arguments += ["--ignore=tests/unit/engine/operators", "--ignore=tests/unit/flowyarn/table"]
-    else:
-        environ = {**os.environ, "FLOW_VENV": venv.name, "FLOW_PYTHON": python}
-        subprocess.run(["scripts/install", "--dev"], env=environ, check=True)
-    yield Interpreter([str(venv / "bin" / "python")], arguments)
-
-
-def _supported_pythons() -> Iterator[tuple[tuple[int, ...], str]]:
-    yield sys.version_info[:3], sys.executable
-    probe = "import ensurepip, sys, venv; print(*sys.version_info[:3], sys.executable)"
-    for directory in os.get_exec_path():
-        for name in ("python3.11", "python3"):
-            if candidate := shutil.which(name, path=directory):
-                result = subprocess.run([candidate, "-c", probe], capture_output=True, text=True)
-                if result.returncode == 0:
-                    *numbers, executable = result.stdout.strip().split(maxsplit=3)
-                    if (version := tuple(map(int, numbers))) >= (3, 11):
-                        yield version, executable
 
 
 @contextmanager

@@ -16,6 +16,12 @@ from server_pool import servers_of
 
 _TESTS = Path(__file__).parents[1]
 _PYTHON_ONLY = ("core", "slow")
+_SUITES_BY_DIRECTORY = {
+    "e2e": "hadoop",
+    "kubernetes": "kubernetes",
+    "network": "network",
+    "sanitizers": "sanitizers",
+}
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
@@ -24,12 +30,9 @@ def suite_of(item: pytest.Item) -> str:
     """Return the name of a test's suite."""
     if _is_marked(item, "extended"):
         return "extended"
-    if item.path.is_relative_to(_TESTS / "e2e"):
-        return "hadoop"
-    if item.path.is_relative_to(_TESTS / "kubernetes"):
-        return "kubernetes"
-    if item.path.is_relative_to(_TESTS / "network"):
-        return "network"
+    for directory, suite in _SUITES_BY_DIRECTORY.items():
+        if item.path.is_relative_to(_TESTS / directory):
+            return suite
     if item.get_closest_marker("external") or servers_of(item):
         return "external"
     return "slow" if _is_marked(item, "slow") else "core"

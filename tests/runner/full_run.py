@@ -1,0 +1,193 @@
+"""The command `scripts/full-test`.
+
+The parts run in a temporary clone, so a result describes a commit and not the working tree. Results
+are stored outside the checkout, where all clones on the machine share them. This module needs only
+the standard library, because each clone installs its own environment.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
+from itertools import groupby
+from pathlib import Path
+
+from tests.runner.parts import PARTS
+from tests.runner.reports import read_cases
+
+
+@dataclass(frozen=True)
+class Result:
+    """One finished run of a part.
+
+    Attributes:
+        tests: The number of tests by outcome.
+    """
+
+    part: str
+    commit: str
+    has_passed: bool
+    duration_s: float
+    tests: dict[str, int]
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run or report the selected parts, and return 0 if all have passed at the current commit."""
+    options = _parse(arguments)
+    names = [name for name in PARTS if name in options.parts or not options.parts]
+    if options.list:
+        print(*names, sep="\n")
+        return 0
+    commit = _output("git", "rev-parse", "HEAD")
+    if _output("git", "status", "--porcelain"):
+        print("warning: the full run ignores your uncommitted changes", file=sys.stderr)
+
+    def has_passed(name: str) -> bool:
+        result = _latest_results(options.results, name).get(commit)
+        return result is not None and result.has_passed
+
+    if not options.status:
+        pending = [name for name in names if options.parts or not has_passed(name)]
+        for python, group in groupby(pending, key=lambda name: PARTS[name].python):
+            with _fresh_clone(commit) as clone:
+                interpreter = _interpreter(python, clone)
+                for name in group:
+                    _run_part(name, commit, clone, interpreter, options.results)
+    _print_status(options.results, commit)
+    return 0 if all(map(has_passed, names)) else 1
+
+
+def _parse(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="scripts/full-test",
+        description="Test the current commit in a fresh clone. By default, run every part that "
+        "has not passed at this commit. Exit with 0 if all selected parts have passed at it.",
+        allow_abbrev=False,
+    )
+    parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(PARTS))
+    parser.add_argument("--status", action="store_true", help="report the results; run nothing")
+    parser.add_argument("--list", action="store_true", help="print the names of the parts")
+    state_home = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
+    parser.add_argument(
+        "--results",
+        type=Path,
+        default=state_home / "flowyarn" / "full-test",
+        metavar="DIR",
+        help="directory for the results, logs and reports (default: %(default)s)",
+    )
+    options = parser.parse_intermixed_args(arguments)
+    if unknown := [name for name in options.parts if name not in PARTS]:
+        parser.error(f"unknown part {unknown[0]!r}; choose from {', '.join(PARTS)}")
+    return options
+
+
+@contextmanager
+def _fresh_clone(commit: str) -> Iterator[Path]:
+    # Not in /tmp, because each test host and Hadoop node has its own.
+    with tempfile.TemporaryDirectory(prefix="flowyarn-", dir="/var/tmp") as directory:
+        os.chmod(directory, 0o755)  # some tests run flowyarn as another user
+        _output("git", "clone", "--quiet", "--no-checkout", os.getcwd(), directory)
+        _output("git", "-C", directory, "checkout", "--quiet", commit)
+        yield Path(directory)
+
+
+def _interpreter(python: str, clone: Path) -> str:
+    if python == "oldest" and os.environ.get("FLOW_PYTHON"):
+        return os.environ["FLOW_PYTHON"]
+    return _output(str(clone / ".ci" / "find-python"), python)
+
+
+def _run_part(name: str, commit: str, clone: Path, interpreter: str, results: Path) -> None:
+    """Run a part, and store its result, log and reports. An interrupted run has no result."""
+    directory = results / name / f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}-{commit[:8]}"
+    directory.mkdir(parents=True)
+    print(f"\nscripts/full-test: {name} at {commit[:8]}, with its log in {directory}", flush=True)
+    environ = {**os.environ, "FLOW_LOCKED": "yes", "FLOW_PYTHON": interpreter}
+    environ.pop("PYTEST_ADDOPTS", None)  # it could deselect tests
+
+    started_s = time.monotonic()
+    exit_code = _run_with_log(PARTS[name].command, clone, environ, directory / "log.txt")
+    duration_s = time.monotonic() - started_s
+
+    if (reports := clone / "build" / "test-reports").exists():
+        shutil.move(reports, directory)
+    tests = Counter[str](c.outcome for path in directory.rglob("*.xml") for c in read_cases(path))
+    # A part whose tests were all skipped proves nothing.
+    result = Result(name, commit, exit_code == 0 and tests["passed"] > 0, duration_s, dict(tests))
+    (directory / "result.tmp").write_text(json.dumps(asdict(result)))
+    (directory / "result.tmp").rename(directory / "result.json")
+
+
+def _run_with_log(command: Sequence[str], cwd: Path, environ: dict[str, str], path: Path) -> int:
+    """Run a command, copy its output to the terminal and to `path`, and return its exit code."""
+    process = subprocess.Popen(
+        command,
+        cwd=cwd,
+        env=environ,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        process_group=0,
+    )
+    assert process.stdout is not None
+    try:
+        with path.open("wb", buffering=0) as log:
+            while chunk := os.read(process.stdout.fileno(), 1 << 16):
+                log.write(chunk)
+                sys.stdout.buffer.write(chunk)
+                sys.stdout.flush()
+    except BaseException:
+        # The servers must stop before their clone is deleted.
+        os.killpg(process.pid, signal.SIGTERM)
+        process.communicate()
+        raise
+    return process.wait()
+
+
+def _latest_results(results: Path, name: str) -> dict[str, Result]:
+    """Return the latest result of a part for each commit, with the most recent run first."""
+    by_commit: dict[str, Result] = {}
+    for path in sorted(results.glob(f"{name}/*/result.json"), reverse=True):
+        result = Result(**json.loads(path.read_text()))
+        by_commit.setdefault(result.commit, result)
+    return by_commit
+
+
+def _print_status(results: Path, commit: str) -> None:
+    row = "{:<21}{:<13}{:<16}{}".format
+    print("\n" + row("part", f"at {commit[:8]}", "last passed at", "that run"))
+    for name in PARTS:
+        by_commit = _latest_results(results, name)
+        current = by_commit.get(commit)
+        verdict = "not run" if current is None else "passed" if current.has_passed else "FAILED"
+        if last := next((r for r in (current, *by_commit.values()) if r and r.has_passed), None):
+            counts = ", ".join(f"{n} {outcome}" for outcome, n in sorted(last.tests.items()))
+            print(row(name, verdict, last.commit[:8], f"{last.duration_s / 60:.1f} min, {counts}"))
+        else:
+            print(row(name, verdict, "never", "").rstrip())
+
+
+def _output(*command: str) -> str:
+    process = subprocess.run(command, stdout=subprocess.PIPE, text=True)
+    if process.returncode != 0:
+        sys.exit(f"error: `{' '.join(command)}` failed; see its message above")
+    return process.stdout.strip()
+
+
+if __name__ == "__main__":
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:  # respect nohup
+            signal.signal(number, lambda number, _: sys.exit(128 + number))
+    sys.exit(main(sys.argv[1:]))

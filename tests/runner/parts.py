@@ -1,0 +1,61 @@
+"""The parts of the full test run. Each part must take less than an hour on two cores."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import PurePath
+from typing import Literal
+
+
+@dataclass(frozen=True)
+class Part:
+    """A command that runs in a fresh clone, on the oldest or the newest supported Python."""
+
+    command: Sequence[str]
+    python: Literal["oldest", "newest"] = "oldest"
+
+
+#: The paths of each part of the `extended` suite. A test belongs to the longest path that contains
+#: it, so a new file always has a part.
+EXTENDED_PATHS = {
+    "extended-unit": ["tests/unit", "tests/sim", "tests/parity"],
+    "extended-runtime": ["tests/integration"],
+    "extended-sql": [
+        "tests/integration/conformance",
+        "tests/integration/models",
+        "tests/integration/sql",
+        "tests/integration/type_matrix",
+    ],
+    "extended-connectors": ["tests/integration/connectors", "tests/integration/lake"],
+    "extended-yarn": ["tests/e2e"],
+    # These files start Hadoop clusters of their own.
+    "extended-hadoop": [
+        "tests/e2e/test_company_hadoop.py",
+        "tests/e2e/test_company_lake.py",
+        "tests/e2e/test_expired_tokens.py",
+        "tests/e2e/test_hadoop_tool.py",
+        "tests/e2e/test_hadoop_versions.py",
+        "tests/e2e/test_kerberos.py",
+        "tests/e2e/test_old_glibc.py",
+    ],
+    "extended-network": ["tests/network"],
+}
+
+
+def _extended_part(paths: Sequence[str]) -> Part:
+    ignored = [
+        f"--ignore={other}"
+        for others in EXTENDED_PATHS.values()
+        for other in others
+        if any(PurePath(path) in PurePath(other).parents for path in paths)
+    ]
+    return Part(["scripts/test", "--suite", "extended", *paths, *ignored])
+
+
+PARTS = {
+    "ci": Part([".ci/run"]),
+    **{name: _extended_part(paths) for name, paths in EXTENDED_PATHS.items()},
+    "sanitizers": Part(["scripts/test", "--suite", "sanitizers"]),
+    "newest-python": Part(["scripts/test", "--all"], "newest"),
+}

@@ -300,6 +300,9 @@ class BatchFunction(ABC):
     def end_keys(self) -> None:  # noqa: B027
         """Delete the remaining state in batch mode, in which the keys so far are complete."""
 
+    def check_invariants(self) -> None:  # noqa: B027
+        """Assert that the state is consistent while no rows are buffered. Only tests call this."""
+
     def is_silent(self, advanced_ms: int, watermark_ms: int) -> bool:
         """Return whether no rows can cause output from the last `advance` up to a watermark."""
         return False

@@ -394,6 +394,8 @@ class Comparison:
         reference, *subtasks = self._harnesses
         for subtask in subtasks:
             assert subtask.watermarks[-1:] == reference.watermarks[-1:]
+            (operator,) = subtask.chain.operators.values()
+            operator._function.check_invariants()
         if isinstance(self._function, TimedFunction):
             assert sum(map(_late_records, subtasks)) == _late_records(reference)
         expected = list(self._output(reference))

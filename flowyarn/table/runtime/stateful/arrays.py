@@ -138,13 +138,28 @@ def rows_by_group(groups: Ints, count: int) -> Iterator[list[int]]:
 
 
 def slices(sizes: npt.NDArray[Any], limit: int) -> Iterator[slice]:
-    """Divide items into runs whose sizes total at most `limit`. A larger item is its own run."""
+    """Divide items into runs whose sizes total at most `limit`. A larger item is its own run.
+
+    >>> list(slices(np.array([2, 3, 9, 1]), limit=5))
+    [slice(0, 2, None), slice(2, 3, None), slice(3, 4, None)]
+    """
     totals, start = sizes.cumsum(), 0
     while start < len(sizes):
         fitting = int(totals.searchsorted(totals[start] - sizes[start] + limit, "right"))
         end = max(start + 1, fitting)
         yield slice(start, end)
         start = end
+
+
+def range_indices(starts: Ints, sizes: Ints) -> Ints:
+    """Return the indices in all ranges, one range after the other.
+
+    >>> range_indices(starts=np.array([10, 7, 4]), sizes=np.array([2, 0, 3])).tolist()
+    [10, 11, 4, 5, 6]
+    """
+    result_starts = sizes.cumsum() - sizes
+    shifts: Ints = (starts - result_starts).repeat(sizes)
+    return np.arange(len(shifts)) + shifts
 
 
 class Totals:
@@ -178,7 +193,16 @@ class Totals:
 
 
 class Prefixes:
-    """A reduction like `Totals` that returns, for each row, the value of its group so far."""
+    """A reduction like `Totals` that returns, for each row, the value of its group so far.
+
+    The rows are sorted by group, accumulated in one pass, and put back in row order.
+
+    >>> prefixes, values = Prefixes(np.array([0, 1, 0, 1, 0])), np.array([1, 20, 3, 10, 2])
+    >>> prefixes.sums(values).tolist()
+    [1, 20, 4, 30, 6]
+    >>> prefixes.winners(values, valid=values > 1).tolist()
+    [-1, 1, 2, 1, 2]
+    """
 
     def __init__(self, groups: Ints) -> None:
         self._order = _stable_order(groups)

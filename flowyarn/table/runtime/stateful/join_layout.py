@@ -1,4 +1,4 @@
-"""The layout of the rows that regular joins and window joins store."""
+"""The layout of the rows that joins store."""
 
 from __future__ import annotations
 
@@ -54,9 +54,14 @@ class JoinLayout(Layout):
         return np.array([marker is None for marker in markers]) if markers else None
 
     def _markers(self, rows: Sequence[bytes], columns: Sequence[pa.Array]) -> list[bytes | None]:
-        """Return the marker of each row, or an empty list if all are NULL."""
+        """Return the marker of each row, or an empty list if all are NULL.
+
+        A row consists of the prefix, the marker and the packed values. The marker's length is not
+        stored. If a row of 40 bytes has a prefix of 9 and values that pack to 20, it is `[9:-20]`.
+        """
         if not rows:
             return []
+        # No row has a marker if the prefixes and the values account for all bytes.
         offsets = [offsets_of(columns[index]) for index in self._values._binary]
         size = len(rows) * (self._prefix_size + self._values._trailer.itemsize)
         if sum(map(len, rows)) == size + sum(int(part[-1] - part[0]) for part in offsets):

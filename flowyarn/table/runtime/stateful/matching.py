@@ -10,7 +10,14 @@ import pyarrow as pa
 
 from flowyarn.table.plan.expressions import Expression, Reference, references, rewrite
 from flowyarn.table.runtime.evaluation.calculation import Calculation
-from flowyarn.table.runtime.stateful.arrays import Flags, Ints, offsets_of, slices, take
+from flowyarn.table.runtime.stateful.arrays import (
+    Flags,
+    Ints,
+    offsets_of,
+    range_indices,
+    slices,
+    take,
+)
 from flowyarn.table.runtime.stateful.function import OUTPUT_BYTES_MAX, Input
 from flowyarn.table.runtime.stateful.layout import Changelog, Layout
 
@@ -95,9 +102,8 @@ class Matcher:
             inputs, in ascending order.
         """
         for part in slices(sizes, _PAIRS_MAX):
-            counts = sizes[part]
-            probe = np.arange(part.start, part.stop).repeat(counts)
-            other = np.arange(len(probe)) + (starts[part] - counts.cumsum() + counts).repeat(counts)
+            probe = np.arange(part.start, part.stop).repeat(sizes[part])
+            other = range_indices(starts[part], sizes[part])
             if self._test is not None and len(probe):
                 sides = [Selection(columns, probe), Selection(others, other)]
                 passes = self.passes(sides[::-1] if side else sides)

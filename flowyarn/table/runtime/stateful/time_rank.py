@@ -34,6 +34,9 @@ Ranked = tuple[int, bytes, int]
 class _Queue:
     """The state of a key.
 
+    While rows are waiting, the state "waiting" has the tuple of all four fields, and the key has a
+    timer at `due_ms`. Otherwise, the state "counts" has the first two fields, which can expire.
+
     Attributes:
         count: The number of rows that have been numbered.
         last_ms: The time of the last of these rows.
@@ -124,7 +127,8 @@ class TimeRank(BatchFunction):
         values: list[Any] = [waiting or idle or () for waiting, idle in pairs]
         for index, value in enumerate(values):
             if len(value) > 2 and type(value[2]) is Handle:
-                values[index] = *value[:2], PagedList(self._entries, value[2]), value[3]
+                count, last_ms, handle, due_ms = value
+                values[index] = count, last_ms, PagedList(self._entries, handle), due_ms
         return [_Queue(*value) for value in values]
 
     def _insert(self, queue: _Queue, added: list[tuple[int, bytes]]) -> None:

@@ -1,4 +1,9 @@
-"""The base class of the functions that store timed rows (`timed_rows.py`) until they are due."""
+"""The base class of the functions that store timed rows (`timed_rows.py`) until they are due.
+
+The state "rows" maps a key to the tuple `(first, second, due_ms, last_ms, group)` of `KeyState`.
+A long list is stored as the `Handle` of a `PagedList`. Each key has a timer at `due_ms`, unless
+that is `NEVER`. Timers are not deleted, so a timer is ignored if its key is not due.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,14 @@
 A *timed row* is a packed row after a prefix, which has the row's time in big-endian order and a
 one-byte tag. `bisect` therefore finds a time in a list of timed rows without decoding any of them.
 Rows of the same time are in arrival order. Savepoints contain timed rows.
+
+A *bound* is a prefix with the tag 255, which sorts after all rows of its time:
+
+>>> (prefix,) = prefix_column(np.array([5]), tags=1).to_pylist()
+>>> prefix.hex(" ")
+'80 00 00 00 00 00 00 05 01'
+>>> bound_after(-7) < bound_after(4) < prefix + b"packed row" < bound_after(5)
+True
 """
 
 from __future__ import annotations
@@ -26,6 +34,7 @@ from flowyarn.table.runtime.stateful.paged_lists import AnyList
 TAG: Final = 8
 TIME_ORDER: Final = itemgetter(slice(TAG))
 
+#: Added to a time, so that negative times sort first as unsigned bytes.
 _BIAS: Final = 2**63
 _PREFIX: Final = np.dtype([("time", ">i8"), ("tag", "u1")])
 _from_bytes: Final = int.from_bytes
@@ -47,6 +56,7 @@ def event_times(column: pa.Array, operation: str) -> Ints:
 
 def _encoded(times_ms: Ints, tags: npt.ArrayLike) -> npt.NDArray[Any]:
     encoded = np.empty(len(times_ms), _PREFIX)
+    # Flipping the sign bit adds the bias without an overflow.
     encoded["time"], encoded["tag"] = times_ms ^ -_BIAS, tags
     return encoded
 
@@ -86,7 +96,10 @@ def limited_bound(rows: AnyList, bound: bytes, bytes_max: int) -> bytes:
 
 
 def places(groups: Ints, times_ms: Ints) -> npt.NDArray[np.complex128]:
-    """Return values that NumPy sorts and searches by group, and then by time."""
+    """Return values that NumPy sorts and searches by group, and then by time.
+
+    NumPy orders complex numbers by their real part first.
+    """
     return groups + 1j * times_ms  # SQL's timestamps are exact as floats
 
 
@@ -103,7 +116,12 @@ def changes_in(values: npt.NDArray[Any]) -> Flags:
 
 
 def runs(rows: Sequence[bytes], times_ms: Ints, labels: Ints) -> tuple[Ints, Iterator[list[bytes]]]:
-    """Group rows by ascending label, and return each group's earliest row and its sorted rows."""
+    """Group rows by label. Return the index of each group's earliest row, and its sorted rows.
+
+    >>> firsts, lists = runs([b"a", b"b", b"c"], np.array([30, 20, 10]), labels=np.array([7, 2, 7]))
+    >>> firsts.tolist(), list(lists)
+    ([1, 2], [[b'b'], [b'c', b'a']])
+    """
     order = np.lexsort((times_ms, labels))
     starts = np.flatnonzero(changes_in(labels[order]))
     ordered, edges = picked(rows, order), [*starts.tolist(), len(order)]
@@ -114,7 +132,12 @@ def epochs(is_first: Flags, is_behind: Flags) -> Ints:
     """Divide a batch into *epochs*, within which time does not have to advance.
 
     The outcome for a row ahead of its watermark does not depend on what has been emitted. Only a
-    segment with a row behind its watermark must therefore start an epoch.
+    segment with a row behind its watermark must therefore start an epoch. Here, the second of three
+    segments has such a row:
+
+    >>> rows = np.arange(6)
+    >>> epochs(is_first=rows % 2 == 0, is_behind=rows == 3).tolist()
+    [0, 0, 2, 2, 2, 2]
 
     Args:
         is_first: Whether each row starts a segment, whose rows have the same watermark.

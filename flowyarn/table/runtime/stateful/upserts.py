@@ -52,7 +52,10 @@ class ChangelogNormalizer(BatchFunction):
     def _with_deletion_times(
         self, rows: Changelog, befores: list[bytes | None], afters: list[bytes | None]
     ) -> Iterator[RecordBatch]:
-        """Emit the changes, with an update before each deletion that has its own time."""
+        """Emit the changes, with an update before each deletion that has its own time.
+
+        If a' is the row a with that time, the pair (a, None) becomes (a, a') and (a', None).
+        """
         times = [rows.columns[field] for field in self._times]
         timed = np.flatnonzero((rows.kinds == DELETE) & non_null(times, rows.length))
         deleted = {index: row for index in timed.tolist() if (row := befores[index])}
@@ -101,11 +104,12 @@ class SinkUpsertMaterializer(BatchFunction):
             inline_max(self._entries, True),
         )
         for group, row, kind in zip(groups.tolist(), packed, rows.kinds.tolist(), strict=True):
+            is_retraction = kind & 1  # UPDATE_BEFORE and DELETE are odd
             current = stored[group]
             before = current[0] if current else None
-            if kind & 1 and not current:
+            if is_retraction and not current:
                 before = row  # The key's state has expired. The sink table may still contain it.
-            elif kind & 1:
+            elif is_retraction:
                 if (current := self._without(current, row)) is None:
                     continue
             elif type(current) is not tuple:

@@ -1,7 +1,46 @@
 """Interval joins, which match rows whose event or processing times differ by a bounded amount.
 
-The new rows of both inputs are sorted together with the stored rows that they may match. The
-candidates of a row are then a range of that order, without the rows that arrived later.
+This is a symmetric hash join with expiry, like Flink's `TimeIntervalJoin`. An arriving row is
+joined with the unexpired rows of the other input that have its key, and is then stored. A row
+*expires* when the watermark reaches the last time that a match can have, which is the row's time
+plus the *reach* of its input. An outer row that expires without a match is padded with NULLs.
+
+In `l LEFT JOIN r ON l.k = r.k AND r.t BETWEEN l.t - 2 AND l.t + 5`, the reach is 5 for left rows
+and 2 for right rows:
+
+    input          matches times   expires at   output
+    left, t=10     8 to 15         15
+    left, t=20     18 to 25        25
+    right, t=12    7 to 14         14           (10, 12)
+    watermark 25                                (20, NULL), and all three rows are deleted
+
+An inner join in event time drops the rows whose time is less than the watermark. An outer join
+matches such rows with the unexpired rows. In processing time, a row's time is the time of its
+arrival, and the clock replaces the watermark. A row with NULL in its key is never stored.
+
+**Mini-batches.** `_join` computes the same rows for a whole mini-batch with arrays:
+
+1. Compute the time range that each new row can match (`_match_ranges`).
+2. Read the stored rows in these ranges (`_Keys.read`), by binary search in long lists.
+3. Sort the stored and the new rows together, and pair each new row with the rows in its range that
+   arrived earlier (`_candidates`). Emit the pairs that satisfy the condition (`_pairs`).
+4. Pad the unmatched new outer rows that cannot match later (`_padded`).
+5. Tag the matched outer rows (`_tag_matches`), and store the new rows (`_insert`).
+
+The base class then fires the timers. It calls `_release` for each due key, followed by `_emit`.
+A row can thus remain stored after it has expired, and step 1 excludes such rows.
+
+**State.** The value of a key is `(left rows, right rows, due_ms, last_ms, None)`. A row is a byte
+string of its time, a one-byte tag and its fields. A *bound* is a byte string that sorts after the
+rows up to a time. An empty list may be `()`. A long list is a `PagedList`, stored as a `Handle`.
+
+**Invariants** between mini-batches:
+
+- A stored key has at least one row. Both lists are sorted by time, and then by arrival.
+- An outer row has the tag `_MATCHED` if it has been emitted in a pair, and otherwise the tag 0.
+- The key has a timer at `due_ms`. In an outer join, that is the first expiry of a row. An inner
+  join emits nothing on expiry, so it may wait until the first row's time plus the greater reach.
+- No row expires after `last_ms`. An inner join then deletes the key without reading its rows.
 """
 
 from __future__ import annotations
@@ -22,8 +61,8 @@ from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.plan.joins import Interval
 from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT
-from flowyarn.table.runtime.stateful.arrays import Flags, Ints, slices
-from flowyarn.table.runtime.stateful.collections import Handle, inline_max, opened
+from flowyarn.table.runtime.stateful.arrays import Flags, Ints, range_indices, slices
+from flowyarn.table.runtime.stateful.collections import Entries, Handle, inline_max, opened
 from flowyarn.table.runtime.stateful.function import BatchState, RowState, Signature
 from flowyarn.table.runtime.stateful.layout import Changelog
 from flowyarn.table.runtime.stateful.matching import Selection
@@ -53,52 +92,56 @@ from flowyarn.table.runtime.stateful.timed_rows import (
 
 #: The approximate size of the candidate pairs that are tested at once, unless one row has more.
 _PAIRS_BYTES_MAX: Final = 8 * 2**20
+#: The estimated size of a pair's indices, which counts toward that limit.
+_PAIR_OVERHEAD_BYTES: Final = 64
+#: Exceeds all SQL timestamps. The initial and the final watermark are clipped to avoid overflows.
+_TIME_MAX_MS: Final = 2**52
 #: The length up to which reading all of a list is faster than searching it.
 _UNSEARCHED_ROWS_MAX: Final = 4
-#: The tag of an outer row that has been matched. All other rows have the tag 0.
+#: The tag of an outer row that has been matched.
 _MATCHED: Final = b"\1"
 #: The states of version 0.1.0 for an inner join in event time, and for all other joins.
 _INNER_STATES: Final = ("_interval-join/left", "_interval-join/right")
 _OTHER_STATES: Final = ("left", "right")
 
 
-class _States(NamedTuple):
-    """The `KeyState` of a batch's keys as columns, which is cheaper if most keys have one row.
+class _Ranges(NamedTuple):
+    """Time ranges in the lists of `_Keys`. A range excludes `after_ms` and includes `until_ms`."""
 
-    Attributes:
-        lists: The two lists of each key. An empty list may be a tuple.
-        sizes: The length of each list.
-        paged: The numbers of the lists that are a `PagedList`.
-    """
-
-    keys: list[Any]
-    lists: npt.NDArray[Any]
-    sizes: Ints
-    paged: list[int]
-    due_ms: Ints
-    last_ms: Ints
+    list_ids: Ints
+    after_ms: Ints
+    until_ms: Ints
 
 
-class _Stored(NamedTuple):
-    """Slices of the lists of a batch's keys.
-
-    Attributes:
-        rows: The rows of all slices.
-        slices: For each slice, the number of its list, its start in that list and its length.
-    """
+class _Slices(NamedTuple):
+    """Disjoint slices of the lists of `_Keys`. `rows` concatenates the rows of all slices."""
 
     rows: list[bytes]
-    slices: Ints
+    list_ids: Ints
+    starts: Ints
+    sizes: Ints
+
+
+class _Rows(NamedTuple):
+    """The stored rows that a mini-batch has read, followed by its new rows in arrival order.
+
+    Attributes:
+        is_matched: Whether each row has been emitted in a pair during this mini-batch.
+        stored_tags: The tags of only the stored rows.
+    """
+
+    packed: list[bytes]
+    times_ms: Ints
+    list_ids: Ints
+    sides: Ints
+    is_matched: Flags
+    stored_tags: npt.NDArray[np.int8]
 
 
 class IntervalJoin(TimedJoin):
     """Emits a pair when its second row arrives, and pads an outer row once no match can arrive.
 
-    The two lists of a key have the left and the right rows that can still match. Within a batch,
-    the *number* of a list is twice the position of its key, plus the input.
-
-    An inner join in event time drops the rows behind the watermark. The other joins match such rows
-    with the stored rows. In processing time, a row's time is the time of its arrival.
+    A *side* is `LEFT` (0) or `RIGHT` (1). A *group* is the position of a key in a mini-batch.
 
     Args:
         kind: "INNER", "LEFT", "RIGHT" or "FULL".
@@ -123,7 +166,7 @@ class IntervalJoin(TimedJoin):
         #: For each input, the least and the greatest time of a match, relative to a row's time.
         self._lower_ms = [interval.lower_ms, -interval.upper_ms]
         self._upper_ms = [interval.upper_ms, -interval.lower_ms]
-        #: For each input, the time after which a row expires, relative to the row's time.
+        #: For each input, the time at which a row expires, relative to the row's time.
         self._reach_ms = [max(ms, 0) if self._drops_late_rows else ms for ms in self._upper_ms]
         #: The time for which a new row needs no timer. An inner join can delete rows late, so both
         #: rows of a typical pair share one timer.
@@ -131,15 +174,19 @@ class IntervalJoin(TimedJoin):
 
     def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
         super().start(state, runtime_context)
+        #: The outer rows of each input that `_release` has deleted since the last `_emit`.
         self._expired: tuple[list[bytes], list[bytes]] = [], []
         #: The last argument of `_release`, and the bounds of the rows that it expires.
         self._bound, self._bounds = b"", [b"", b""]
         if self._drops_late_rows:
             self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
+    # ------------------------------------------------------------------------------------- new rows
+
     def _accepted(
         self, side: int, rows: Changelog, reached_ms: Ints
     ) -> tuple[Ints, Ints, npt.ArrayLike]:
+        """Return the indices, the times and the tag of the rows that are not dropped as late."""
         if not self.in_event_time:
             return np.arange(rows.length), reached_ms + 1, 0
         times_ms = event_times(rows.columns[self._times[side]], "an interval join")
@@ -150,128 +197,123 @@ class IntervalJoin(TimedJoin):
         return indices, times_ms[indices], 0
 
     def _join(self, arrivals: Arrivals, keys: list[Any]) -> Iterator[RecordBatch]:
-        _, sides, groups, new_ms, reached_ms, has_key = arrivals
+        """Process a mini-batch. `arrivals.reached_ms` is the watermark at each row's arrival."""
         states = self._open(keys)
-        new_numbers, reach_ms = 2 * groups + sides, np.array(self._reach_ms)
-        # A match is after the first time and not after the last time. The sum must not overflow.
-        expired_ms = reached_ms.clip(-(2**52), 2**52) - reach_ms[1 - sides]
-        firsts_ms = np.maximum(new_ms + np.array(self._lower_ms)[sides] - 1, expired_ms)
-        lasts_ms = new_ms + np.array(self._upper_ms)[sides]
-        stored = _read(states, new_numbers ^ 1, firsts_ms, lasts_ms)
+        ranges = self._match_ranges(states, arrivals)
+        stored = states.read(ranges)
+        rows, first_new = _stored_and_new(states, stored, arrivals), len(stored.rows)
+        for probes, others in _candidates(
+            rows.packed, rows.list_ids, rows.times_ms, ranges, arrivals.has_key
+        ):
+            yield from self._pairs(rows, probes, others)
 
-        count, rows = len(stored.rows), stored.rows + arrivals.rows
-        stored_ms, tags = times_and_tags(stored.rows)
-        times_ms = np.concatenate([stored_ms, new_ms])
-        numbers = np.concatenate([stored.slices[:, 0].repeat(stored.slices[:, 2]), new_numbers])
-        order = np.lexsort((times_ms, numbers))
-        ordered = places(numbers[order], times_ms[order])
-        starts = ordered.searchsorted(places(new_numbers ^ 1, firsts_ms), "right")
-        ends = ordered.searchsorted(places(new_numbers ^ 1, lasts_ms), "right")
-        sizes = np.maximum(ends - starts, 0) * has_key
-        is_matched = np.zeros(len(rows), np.bool_)
-        lengths = np.fromiter(map(len, rows), np.int64, len(rows))
-        totals = np.append(0, (64 + lengths[order]).cumsum())
-        for part in slices(totals[starts + sizes] - totals[starts], _PAIRS_BYTES_MAX):
-            counts = sizes[part]
-            probes = count + np.arange(part.start, part.stop).repeat(counts)
-            offsets = (starts[part] - counts.cumsum() + counts).repeat(counts)
-            others = order[np.arange(len(probes)) + offsets]
-            pairs = np.stack([probes, others])[:, others < probes]
-            if pairs.size:
-                yield from self._pairs(rows, times_ms, pairs, numbers[pairs[0]] & 1, is_matched)
-
-        is_retained = has_key & (new_ms + reach_ms[sides] > reached_ms)
+        sides, times_ms = arrivals.sides, arrivals.times_ms
+        expiries_ms = times_ms + np.array(self._reach_ms)[sides]
+        is_retained = arrivals.has_key & (expiries_ms > arrivals.reached_ms)
         for side in (LEFT, RIGHT):
             if self._outer[side]:
-                padded = np.flatnonzero((sides == side) & ~is_retained & ~is_matched[count:])
-                yield from self._padded(side, picked(arrivals.rows, padded), new_ms[padded])
-        is_matched[:count] &= tags == 0
-        is_matched &= np.array(self._outer)[numbers & 1]
-        _mark(states, stored, rows, np.flatnonzero(is_matched))
-        if self._drops_late_rows:
-            is_retained &= new_ms + reach_ms[sides] > reached_ms[-1]
-        added = count + np.flatnonzero(is_retained)
-        self._insert(states, picked(rows, added), times_ms[added], numbers[added])
+                is_unmatched = (sides == side) & ~rows.is_matched[first_new:]
+                padded = np.flatnonzero(is_unmatched & ~is_retained)
+                yield from self._padded(side, picked(arrivals.rows, padded), times_ms[padded])
 
-    def _pairs(
-        self, rows: list[bytes], times_ms: Ints, pairs: Ints, sides: Ints, is_matched: Flags
-    ) -> Iterator[RecordBatch]:
-        """Emit the pairs that satisfy the condition, and set `is_matched` for their rows.
+        self._tag_matches(states, stored, rows)
+        if self._drops_late_rows:  # nothing is padded, so omit the rows that have expired since
+            is_retained &= expiries_ms > arrivals.reached_ms[-1]
+        added = np.flatnonzero(is_retained)
+        packed = picked(rows.packed, first_new + added)
+        self._insert(states, packed, times_ms[added], sides[added], arrivals.groups[added])
 
-        Args:
-            pairs: The indices of the rows that arrived second, and of those that arrived first.
-            sides: The input of each row that arrived second.
+    def _open(self, keys: list[Any]) -> _Keys:
+        return _Keys(keys, self._values.get(keys), self._entries)
+
+    def _match_ranges(self, states: _Keys, arrivals: Arrivals) -> _Ranges:
+        """Return the range of each new row's matches in the other input's list of its key.
+
+        In the module's example, the left row at 10 has the range (7, 15]. If it arrives at the
+        watermark 11, the right rows up to 9 have expired, which leaves (9, 15].
         """
-        selections, is_valid = [], np.ones(len(sides), np.bool_)
-        for side, indices in enumerate(np.where(sides, pairs[::-1], pairs)):
-            is_used = np.zeros(len(rows), np.bool_)
-            is_used[indices] = True
-            used, renumbered = np.flatnonzero(is_used), np.empty(len(rows), np.int64)
-            renumbered[used] = np.arange(len(used))
-            columns, valid_rows = self._unpacked(side, picked(rows, used))
-            selections.append(Selection(columns, renumbered[indices]))
-            is_valid &= valid_rows[selections[side].rows]
-        chosen = np.flatnonzero(is_valid)
-        chosen = chosen[self._matcher.passes(_narrowed(selections, chosen))]
-        is_matched[pairs[:, chosen]] = True
-        later_ms, earlier_ms = times_ms[pairs[:, chosen]]
-        timestamps = np.maximum(later_ms, earlier_ms) if self._drops_late_rows else later_ms
-        return self._output(_narrowed(selections, chosen), timestamps)
+        sides, other_sides = arrivals.sides, 1 - arrivals.sides
+        reached_ms = arrivals.reached_ms.clip(-_TIME_MAX_MS, _TIME_MAX_MS)
+        expired_ms = reached_ms - np.array(self._reach_ms)[other_sides]
+        earliest_ms = arrivals.times_ms + np.array(self._lower_ms)[sides]
+        return _Ranges(
+            list_ids=states.list_ids(other_sides, arrivals.groups),
+            after_ms=np.maximum(earliest_ms - 1, expired_ms),
+            until_ms=arrivals.times_ms + np.array(self._upper_ms)[sides],
+        )
+
+    def _pairs(self, rows: _Rows, probes: Ints, others: Ints) -> Iterator[RecordBatch]:
+        """Emit the `_candidates` that satisfy the condition, and set `rows.is_matched` for them."""
+        is_left = rows.sides[probes] == LEFT
+        left, is_left_valid = self._selection(LEFT, rows, np.where(is_left, probes, others))
+        right, is_right_valid = self._selection(RIGHT, rows, np.where(is_left, others, probes))
+        chosen = np.flatnonzero(is_left_valid & is_right_valid)
+        chosen = chosen[self._matcher.passes(_narrowed([left, right], chosen))]
+        probes, others = probes[chosen], others[chosen]
+        rows.is_matched[probes] = rows.is_matched[others] = True
+        timestamps = rows.times_ms[probes]
+        if self._drops_late_rows:
+            timestamps = np.maximum(timestamps, rows.times_ms[others])
+        return self._output(_narrowed([left, right], chosen), timestamps)
+
+    def _selection(self, side: int, rows: _Rows, indices: Ints) -> tuple[Selection, Flags]:
+        """Unpack the rows at `indices`, each only once, and return whether they are valid.
+
+        A row is invalid if a filter has failed for it, and an upgrade has replaced that filter.
+        """
+        distinct, positions = _distinct_indices(indices, len(rows.packed))
+        columns, is_valid = self._unpacked(side, picked(rows.packed, distinct))
+        return Selection(columns, positions), is_valid[positions]
 
     def _padded(self, side: int, rows: list[bytes], times_ms: Ints) -> Iterator[RecordBatch]:
         if not rows:
             return iter(())
         columns, is_valid = self._unpacked(side, rows)
         chosen, nulls = np.flatnonzero(is_valid), self._layouts[1 - side].unpack([])
-        sides = [Selection(columns, chosen), Selection(nulls, np.full(len(chosen), -1))]
-        return self._output(sides[::-1] if side else sides, times_ms[chosen])
+        outer, padding = Selection(columns, chosen), Selection(nulls, np.full(len(chosen), -1))
+        selections = [outer, padding] if side == LEFT else [padding, outer]
+        return self._output(selections, times_ms[chosen])
 
-    def _open(self, keys: list[Any]) -> _States:
-        values, count = self._values.get(keys), len(keys)
-        lists, sizes = np.empty(2 * count, object), np.zeros(2 * count, np.int64)
-        lists.fill(())
-        due_ms, last_ms = np.full(count, MAX_WATERMARK), np.full(count, NO_TIMESTAMP)
-        stored = np.fromiter(compress(range(count), values), np.int64)
-        values = list(filter(None, values))
-        for field, column in enumerate((lists[LEFT::2], lists[RIGHT::2], due_ms, last_ms)):
-            column[stored] = np.fromiter(map(itemgetter(field), values), column.dtype, len(stored))
-        numbers = np.concatenate([2 * stored + LEFT, 2 * stored + RIGHT])
-        is_paged = map(is_, map(type, lists[numbers]), repeat(Handle))
-        paged = list(map(int, compress(numbers, is_paged)))
-        for number in paged:
-            lists[number] = opened(self._entries, lists[number])
-        sizes[numbers] = np.fromiter(map(len, lists[numbers]), np.int64, len(numbers))
-        return _States(keys, lists, sizes, paged, due_ms, last_ms)
+    def _tag_matches(self, states: _Keys, stored: _Slices, rows: _Rows) -> None:
+        """Tag the outer rows that have their first match, in `rows` and in the stored lists."""
+        packed, first_new = rows.packed, len(stored.rows)
+        needs_tag = rows.is_matched & np.array(self._outer)[rows.sides]
+        needs_tag[:first_new] &= rows.stored_tags == 0
+        indices = np.flatnonzero(needs_tag)
+        for index in indices.tolist():
+            packed[index] = packed[index][:TAG] + _MATCHED + packed[index][TAG + 1 :]
+        states.write_back(stored, packed, indices[indices < first_new])
 
-    def _insert(self, states: _States, rows: list[bytes], times_ms: Ints, numbers: Ints) -> None:
-        """Add rows to their lists, and write the states."""
-        (keys, lists, sizes, paged, timers_ms, last_ms), due_ms = states, states.due_ms.copy()
-        firsts, added_rows = runs(rows, times_ms, numbers)
-        changed, added = numbers[firsts], np.fromiter(added_rows, object, len(firsts))
-        is_new = sizes[changed] == 0
-        lists[changed[is_new]] = added[is_new]
-        for old_rows, new_rows in zip(lists[changed[~is_new]], added[~is_new], strict=True):
-            merge_sorted(old_rows, new_rows, TIME_ORDER)
-        is_large = sizes + np.bincount(numbers, minlength=len(lists)) > inline_max(self._entries)
-        for number in {*paged, *np.flatnonzero(is_large).tolist()}:
-            lists[number] = saved_list(self._entries, keys[number // 2], lists[number])
-
-        expiries_ms = times_ms + np.array(self._reach_ms)[numbers & 1]
-        np.maximum.at(last_ms, numbers // 2, expiries_ms)
-        np.minimum.at(due_ms, numbers // 2, np.maximum(expiries_ms, times_ms + self._retention_ms))
-        times, has_rows = due_ms.tolist(), (due_ms < MAX_WATERMARK).tolist()
-        values = zip(lists[LEFT::2], lists[RIGHT::2], times, last_ms.tolist(), repeat(None))
+    def _insert(
+        self, states: _Keys, rows: list[bytes], times_ms: Ints, sides: Ints, groups: Ints
+    ) -> None:
+        """Add rows, write all keys, and register a timer for each key that is now due earlier."""
+        left, right = states.saved_with(rows, times_ms, states.list_ids(sides, groups))
+        keys, due_ms, last_ms = states.keys, states.due_ms.copy(), states.last_ms
+        expiries_ms = times_ms + np.array(self._reach_ms)[sides]
+        np.maximum.at(last_ms, groups, expiries_ms)
+        np.minimum.at(due_ms, groups, np.maximum(expiries_ms, times_ms + self._retention_ms))
+        due_times, has_rows = due_ms.tolist(), (due_ms < MAX_WATERMARK).tolist()
+        values = zip(left, right, due_times, last_ms.tolist(), repeat(None))
         self._values.put(list(compress(keys, has_rows)), list(compress(values, has_rows)))
-        for time_ms, key in compress(zip(times, keys, strict=True), (due_ms < timers_ms).tolist()):
+        is_earlier = (due_ms < states.due_ms).tolist()
+        for time_ms, key in compress(zip(due_times, keys, strict=True), is_earlier):
             self._timers.add(time_ms, key)
 
+    # --------------------------------------------------------------------------------------- expiry
+
     def _limited(self, state: KeyState, bound: bytes, bytes_max: int) -> bytes:
+        """Lower the watermark's bound, so that about `bytes_max` of each list expire at once."""
         for rows, reach_ms in zip((state.first, state.second), self._reach_ms, strict=True):
             limit = limited_bound(rows, _shifted(bound, -reach_ms), bytes_max)
             bound = min(bound, _shifted(limit, reach_ms))
         return bound
 
     def _release(self, state: KeyState, bound: bytes) -> int:
+        """Delete the rows that expire before `bound`, and return the size of the outer rows.
+
+        `state.first` has the left rows, and `state.second` has the right rows.
+        """
         if bound != self._bound:
             self._bound, self._bounds = bound, [_shifted(bound, -ms) for ms in self._reach_ms]
         due_ms, size = NEVER, 0
@@ -288,6 +330,7 @@ class IntervalJoin(TimedJoin):
         return size
 
     def _emit(self, by_time: bool) -> Iterator[RecordBatch]:
+        """Pad the unmatched outer rows that have expired, with their expiry as the timestamp."""
         expired, self._expired = self._expired, ([], [])
         for side, rows in enumerate(expired):
             if rows:
@@ -301,7 +344,20 @@ class IntervalJoin(TimedJoin):
         """Emit the remaining outer rows, because processing time does not reach its end."""
         return self.advance(MAX_WATERMARK) if any(self._outer) else iter(())
 
+    # ---------------------------------------------------------------------------------------- state
+
+    def _check_key(self, state: KeyState) -> None:
+        """Assert the invariants of a key's times, as a part of `check_invariants`."""
+        times_ms, expiries_ms = [], []
+        for rows, reach_ms in zip((state.first, state.second), self._reach_ms, strict=True):
+            times_ms += [time_of(row) for row in rows[:]]
+            expiries_ms += [time_of(row) + reach_ms for row in rows[:]]
+        deadline_ms = min(expiries_ms) if any(self._outer) else min(times_ms) + max(self._reach_ms)
+        assert min(expiries_ms) <= state.due_ms <= deadline_ms, "a key is due at the wrong time"
+        assert max(expiries_ms) <= state.last_ms, "a row outlives its key"
+
     def convert(self, old: RowState) -> None:
+        """Insert the rows from a savepoint of version 0.1.0."""
         for side, source in enumerate(self.signature.inputs):
             for keys, values in old.chunks(_INNER_STATES[side]):
                 records = [
@@ -322,56 +378,201 @@ class IntervalJoin(TimedJoin):
     def _restore(
         self, side: int, keys: list[object], rows: list[bytes], times_ms: Ints, groups: Ints
     ) -> None:
-        self._insert(self._open(keys), rows, times_ms, 2 * groups + side)
+        self._insert(self._open(keys), rows, times_ms, np.full(len(rows), side), groups)
 
 
-def _shifted(bound: bytes, by_ms: int) -> bytes:
-    return bound_after(min(max(time_of(bound) + by_ms, NO_TIMESTAMP), MAX_WATERMARK))
+class _Keys:
+    """The state of a mini-batch's keys as arrays, which is cheaper than a `KeyState` per key.
+
+    One array has the lists of both inputs, so that each step runs once for all rows. A *list ID* is
+    an index into that array. For the keys a, b and c:
+
+        list ID   0        1        2        3         4         5
+        list      left a   left b   left c   right a   right b   right c
+
+    Args:
+        values: The state value of each key, or None.
+
+    Attributes:
+        due_ms: The stored `due_ms` of each key, or `MAX_WATERMARK` for a key without rows.
+        last_ms: The `last_ms` of each key.
+    """
+
+    def __init__(self, keys: list[Any], values: list[Any], entries: Entries) -> None:
+        self.keys, self._entries, count = keys, entries, len(keys)
+        self.due_ms, self.last_ms = np.full(count, MAX_WATERMARK), np.full(count, NO_TIMESTAMP)
+        self._lists = lists = np.empty(2 * count, object)
+        lists.fill(())  # avoids allocating the lists that stay empty
+        self._left, self._right = lists[:count], lists[count:]  # views
+
+        groups = np.fromiter(compress(range(count), values), np.int64)
+        values = list(filter(None, values))
+        for field, column in enumerate((self._left, self._right, self.due_ms, self.last_ms)):
+            column[groups] = np.fromiter(map(itemgetter(field), values), column.dtype, len(groups))
+
+        stored_ids = np.concatenate([self.list_ids(side, groups) for side in (LEFT, RIGHT)])
+        is_paged = map(is_, map(type, lists[stored_ids]), repeat(Handle))
+        self._paged_ids = list(map(int, compress(stored_ids, is_paged)))
+        for list_id in self._paged_ids:
+            lists[list_id] = opened(entries, lists[list_id])
+        self._sizes = sizes = np.zeros(len(lists), np.int64)
+        sizes[stored_ids] = np.fromiter(map(len, lists[stored_ids]), np.int64, len(stored_ids))
+
+    def list_ids(self, sides: Ints | int, groups: Ints) -> Ints:
+        return sides * len(self.keys) + groups
+
+    def sides(self, list_ids: Ints) -> Ints:
+        return list_ids // len(self.keys)
+
+    def read(self, ranges: _Ranges) -> _Slices:
+        """Read at least the rows in the ranges, each row once. Short lists are read entirely."""
+        is_read = np.zeros(len(self._lists), np.bool_)
+        is_read[ranges.list_ids] = True
+        is_long = self._sizes > _UNSEARCHED_ROWS_MAX
+        short_ids = np.flatnonzero(is_read & ~is_long & (self._sizes > 0))
+
+        order = np.flatnonzero(is_long[ranges.list_ids] & (ranges.after_ms < ranges.until_ms))
+        order = order[np.lexsort((ranges.until_ms[order], ranges.list_ids[order]))]
+        searched = self._search(_Ranges(*[field[order] for field in ranges]))
+        return _Slices(
+            rows=[*chain.from_iterable(self._lists[short_ids]), *searched.rows],
+            list_ids=np.concatenate([short_ids, searched.list_ids]),
+            starts=np.concatenate([np.zeros_like(short_ids), searched.starts]),
+            sizes=np.concatenate([self._sizes[short_ids], searched.sizes]),
+        )
+
+    def _search(self, ranges: _Ranges) -> _Slices:
+        """Read ranges that are sorted by list, and then by `until_ms`.
+
+        One slice spans all ranges of a list, unless it has so many rows that searching is faster.
+        """
+        # The ranges from `begin` to `end` belong to one list.
+        begins = np.flatnonzero(changes_in(ranges.list_ids))
+        ends = np.append(begins, len(ranges.list_ids))[1:]
+        rows: list[bytes] = []
+        triples: list[int] = []
+        for list_id, begin, end, low, high in zip(
+            ranges.list_ids[begins].tolist(),
+            begins.tolist(),
+            ends.tolist(),
+            bounds_after(np.minimum.reduceat(ranges.after_ms, begins)),
+            bounds_after(ranges.until_ms[ends - 1]),
+            strict=True,
+        ):
+            values = self._lists[list_id]
+            start, stop = count_up_to(values, low), count_up_to(values, high)
+            if stop - start > VALUES_PER_SEARCH * (end - begin):
+                # Later ranges can start earlier if their rows arrived at an earlier watermark.
+                # Widen the ranges until their starts ascend: 5, 9, 7 becomes 5, 7, 7.
+                lows = bounds_after(np.minimum.accumulate(ranges.after_ms[begin:end][::-1])[::-1])
+                highs = bounds_after(ranges.until_ms[begin:end])
+                for part in _covering(values, lows, highs, start):
+                    rows += values[part]
+                    triples += list_id, part.start, part.stop - part.start
+            elif start < stop:
+                rows += values[start:stop]
+                triples += list_id, start, stop - start
+        list_ids, starts, sizes = np.array(triples, np.int64).reshape(-1, 3).T
+        return _Slices(rows, list_ids, starts, sizes)
+
+    def write_back(self, stored: _Slices, rows: list[bytes], changed_rows: Ints) -> None:
+        """Replace the slices that have a changed row. `rows` is indexed like `stored.rows`.
+
+        Slices of sizes 2, 3 and 1 end at 2, 5 and 6. Row 2 is thus in the second, `rows[2:5]`.
+        """
+        ends = stored.sizes.cumsum()
+        changed = np.unique(ends.searchsorted(changed_rows, "right"))
+        fields = stored.list_ids, stored.starts, stored.sizes, ends
+        changed_fields = [field[changed].tolist() for field in fields]
+        for list_id, start, size, end in zip(*changed_fields, strict=True):
+            self._lists[list_id][start : start + size] = rows[end - size : end]
+
+    def saved_with(
+        self, rows: list[bytes], times_ms: Ints, list_ids: Ints
+    ) -> tuple[npt.NDArray[Any], npt.NDArray[Any]]:
+        """Add rows, and return the left and the right lists in their stored form.
+
+        The lists cannot be read or changed afterward.
+        """
+        lists, keys, entries = self._lists, self.keys, self._entries
+        firsts, rows_by_list = runs(rows, times_ms, list_ids)
+        changed_ids, added = list_ids[firsts], np.fromiter(rows_by_list, object, len(firsts))
+        is_new = self._sizes[changed_ids] == 0
+        lists[changed_ids[is_new]] = added[is_new]
+        for old_rows, new_rows in zip(lists[changed_ids[~is_new]], added[~is_new], strict=True):
+            merge_sorted(old_rows, new_rows, TIME_ORDER)
+        is_large = self._sizes + np.bincount(list_ids, minlength=len(lists)) > inline_max(entries)
+        for list_id in {*self._paged_ids, *np.flatnonzero(is_large).tolist()}:
+            lists[list_id] = saved_list(entries, keys[list_id % len(keys)], lists[list_id])
+        return self._left, self._right
 
 
-def _narrowed(selections: list[Selection], indices: Ints) -> list[Selection]:
-    return [Selection(columns, rows[indices]) for columns, rows in selections]
+def _stored_and_new(states: _Keys, stored: _Slices, arrivals: Arrivals) -> _Rows:
+    stored_ms, stored_tags = times_and_tags(stored.rows)
+    new_ids = states.list_ids(arrivals.sides, arrivals.groups)
+    list_ids = np.concatenate([stored.list_ids.repeat(stored.sizes), new_ids])
+    return _Rows(
+        packed=stored.rows + arrivals.rows,
+        times_ms=np.concatenate([stored_ms, arrivals.times_ms]),
+        list_ids=list_ids,
+        sides=states.sides(list_ids),
+        is_matched=np.zeros(len(list_ids), np.bool_),
+        stored_tags=stored_tags,
+    )
 
 
-def _read(states: _States, numbers: Ints, firsts_ms: Ints, lasts_ms: Ints) -> _Stored:
-    """Read at least the rows that are in time ranges of the lists `numbers`, each row once."""
-    is_whole = np.zeros(len(states.lists), np.bool_)
-    is_whole[numbers] = True
-    is_whole &= (states.sizes > 0) & (states.sizes <= _UNSEARCHED_ROWS_MAX)
-    whole = np.flatnonzero(is_whole)
-    rows: list[bytes] = list(chain.from_iterable(states.lists[whole]))
-    whole_slices = np.stack([whole, np.zeros_like(whole), states.sizes[whole]], axis=1)
+def _candidates(
+    rows: list[bytes], list_ids: Ints, times_ms: Ints, ranges: _Ranges, has_key: Flags
+) -> Iterator[tuple[Ints, Ints]]:
+    """Pair each new row, the *probe*, with the rows in its range that precede it in `rows`.
 
-    order = np.flatnonzero((states.sizes[numbers] > _UNSEARCHED_ROWS_MAX) & (firsts_ms < lasts_ms))
-    order = order[np.lexsort((lasts_ms[order], numbers[order]))]
-    numbers, firsts_ms, lasts_ms = numbers[order], firsts_ms[order], lasts_ms[order]
-    edges = np.flatnonzero(changes_in(numbers))
-    ends = np.append(edges, len(order))[1:]
-    parts: list[int] = []
-    for number, begin, end, low, high in zip(
-        numbers[edges].tolist(),
-        edges.tolist(),
-        ends.tolist(),
-        bounds_after(np.minimum.reduceat(firsts_ms, edges)),
-        bounds_after(lasts_ms[ends - 1]),
-        strict=True,
-    ):
-        values = states.lists[number]
-        start, stop = count_up_to(values, low), count_up_to(values, high)
-        if stop - start > VALUES_PER_SEARCH * (end - begin):
-            # Later ranges can start earlier if their rows arrived at an earlier watermark.
-            lows = bounds_after(np.minimum.accumulate(firsts_ms[begin:end][::-1])[::-1])
-            for part in _covering(values, lows, bounds_after(lasts_ms[begin:end]), start):
-                rows += values[part]
-                parts += number, part.start, part.stop - part.start
-        elif start < stop:
-            rows += values[start:stop]
-            parts += number, start, stop - start
-    return _Stored(rows, np.concatenate([whole_slices, np.array(parts, np.int64).reshape(-1, 3)]))
+    Two matching new rows are in each other's range, and only the later row creates the pair. In
+    this example with the module's interval, rows 0 and 1 are stored:
+
+        row   list      time   range              rows in the range   pairs
+        0     0 left    10
+        1     0 left    20
+        2     1 right   12     (6, 14] of left    0, 3                (2, 0)
+        3     0 left    13     (10, 18] of right  2                   (3, 2)
+
+    >>> list_ids, times_ms = np.array([0, 0, 1, 0]), np.array([10, 20, 12, 13])
+    >>> ranges = _Ranges(np.array([0, 1]), after_ms=np.array([6, 10]), until_ms=np.array([14, 18]))
+    >>> list(_candidates([b""] * 4, list_ids, times_ms, ranges, np.array([True, True])))
+    [(array([2, 3]), array([0, 2]))]
+
+    Args:
+        ranges: The range of each new row. The new rows are the last of `rows`.
+        has_key: Whether the key of each new row is free of NULLs.
+
+    Yields:
+        The indices of the probes and of the other rows, in parts of about `_PAIRS_BYTES_MAX`.
+    """
+    # Sorted by list and time, the rows in a range are `order[start : start + size]`.
+    order = np.lexsort((times_ms, list_ids))
+    sort_keys = places(list_ids[order], times_ms[order])
+    starts = sort_keys.searchsorted(places(ranges.list_ids, ranges.after_ms), "right")
+    ends = sort_keys.searchsorted(places(ranges.list_ids, ranges.until_ms), "right")
+    sizes = np.maximum(ends - starts, 0) * has_key
+
+    row_bytes = _PAIR_OVERHEAD_BYTES + np.fromiter(map(len, rows), np.int64, len(rows))
+    bytes_before = np.append(0, row_bytes[order].cumsum())
+    range_bytes = bytes_before[starts + sizes] - bytes_before[starts]
+    new_rows = np.arange(len(rows) - len(sizes), len(rows))
+    for part in slices(range_bytes, _PAIRS_BYTES_MAX):
+        probes = new_rows[part].repeat(sizes[part])
+        others = order[range_indices(starts[part], sizes[part])]
+        if len(pairs := np.flatnonzero(others < probes)):
+            yield probes[pairs], others[pairs]
 
 
 def _covering(rows: AnyList, lows: list[bytes], highs: list[bytes], start: int) -> list[slice]:
-    """Return disjoint slices from `start` on that cover ascending ranges, without large gaps."""
+    """Return disjoint slices from `start` on that cover ascending ranges, without large gaps.
+
+    The ranges are halved until a slice has few rows per range. With numbers as rows and bounds:
+
+    >>> _covering(list(range(1000)), lows=[9, 899, 909], highs=[12, 902, 912], start=0)
+    [slice(10, 13, None), slice(900, 913, None)]
+    """
     start = max(count_up_to(rows, lows[0]), start)
     stop, half = max(count_up_to(rows, highs[-1]), start), len(lows) // 2
     if not half or stop - start <= VALUES_PER_SEARCH * len(lows):
@@ -380,13 +581,22 @@ def _covering(rows: AnyList, lows: list[bytes], highs: list[bytes], start: int) 
     return parts + _covering(rows, lows[half:], highs[half:], parts[-1].stop)
 
 
-def _mark(states: _States, stored: _Stored, rows: list[bytes], indices: Ints) -> None:
-    """Tag rows as matched. `rows` starts with the stored rows, which are written back."""
-    for index in indices.tolist():
-        rows[index] = rows[index][:TAG] + _MATCHED + rows[index][TAG + 1 :]
-    ends = stored.slices[:, 2].cumsum()
-    changed = np.unique(ends.searchsorted(indices[indices < len(stored.rows)], "right"))
-    for (number, start, size), end in zip(
-        stored.slices[changed].tolist(), ends[changed].tolist(), strict=True
-    ):
-        states.lists[number][start : start + size] = rows[end - size : end]
+def _distinct_indices(indices: Ints, count: int) -> tuple[Ints, Ints]:
+    """Like `np.unique` with `return_inverse`, without sorting. The indices are less than `count`.
+
+    >>> _distinct_indices(np.array([7, 2, 7]), count=8)
+    (array([2, 7]), array([1, 0, 1]))
+    """
+    is_used = np.zeros(count, np.bool_)
+    is_used[indices] = True
+    distinct, positions = np.flatnonzero(is_used), np.empty(count, np.int64)
+    positions[distinct] = np.arange(len(distinct))
+    return distinct, positions[indices]
+
+
+def _shifted(bound: bytes, by_ms: int) -> bytes:
+    return bound_after(min(max(time_of(bound) + by_ms, NO_TIMESTAMP), MAX_WATERMARK))
+
+
+def _narrowed(selections: list[Selection], indices: Ints) -> list[Selection]:
+    return [Selection(columns, rows[indices]) for columns, rows in selections]

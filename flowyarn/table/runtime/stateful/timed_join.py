@@ -1,4 +1,11 @@
-"""The base class of interval joins and temporal joins."""
+"""The base class of interval joins and temporal joins.
+
+The engine passes a mini-batch to `process` one input after the other, and then reports the arrival
+order to `end_buffer`. The result for a late row depends on that order. `end_buffer` therefore packs
+the buffered rows as timed rows, restores their order, and calls the subclass's `_join` once.
+
+Both stored lists of a key are sorted by time, and the key has a timer for its due time.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +23,7 @@ from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.changelog import Record
-from flowyarn.table.runtime.operators.join import JoinCondition
+from flowyarn.table.runtime.operators.join import LEFT, RIGHT, JoinCondition
 from flowyarn.table.runtime.stateful import shapes
 from flowyarn.table.runtime.stateful.arrays import Flags, Ints, non_null
 from flowyarn.table.runtime.stateful.function import BatchState, Input, Signature
@@ -28,8 +35,8 @@ from flowyarn.table.runtime.stateful.matching import (
     called_functions,
     side_by_side,
 )
-from flowyarn.table.runtime.stateful.timed_function import TimedFunction
-from flowyarn.table.runtime.stateful.timed_rows import TAG, picked, prefix_column
+from flowyarn.table.runtime.stateful.timed_function import NEVER, KeyState, TimedFunction
+from flowyarn.table.runtime.stateful.timed_rows import TAG, TIME_ORDER, picked, prefix_column
 
 
 class Arrivals(NamedTuple):
@@ -37,7 +44,10 @@ class Arrivals(NamedTuple):
 
     Attributes:
         rows: The timed rows, without their key fields.
+        sides: The input of each row, `LEFT` or `RIGHT`.
         groups: The position of each row's key.
+        reached_ms: The watermark at each row's arrival, or the millisecond before that arrival in
+            processing time.
         has_key: Whether the key is free of NULLs and can therefore match.
     """
 
@@ -86,36 +96,48 @@ class TimedJoin(TimedFunction):
 
     def end_buffer(self, order: Sequence[tuple[int, int]]) -> Iterator[RecordBatch]:
         buffer, self._buffer = self._buffer, []
-        sides = np.repeat([side for side, _ in order], [count for _, count in order])
-        unused = [np.flatnonzero(sides == side) for side in (0, 1)]
+        remaining = _arrival_positions(order)
         keys: list[Any] = []
         parts, positions = [], []
         for side, rows, reached_ms in buffer:
             indices, times_ms, tags = self._accepted(side, rows, reached_ms)
-            positions.append(unused[side][indices])
-            unused[side] = unused[side][rows.length :]
+            positions.append(remaining[side][indices])
+            remaining[side] = remaining[side][rows.length :]
             if count := len(indices):
                 accepted = rows.select(indices)
-                own_keys, groups = self.keys(accepted, side)
-                groups, keys = groups + len(keys), keys + own_keys
-                packed = self._packed(side, accepted.columns, times_ms, tags)
-                has_key = non_null(accepted.columns[self._matcher.widths[side] :], count)
-                arrays = np.full(count, side), groups, times_ms, reached_ms[indices], has_key
-                parts.append(Arrivals(packed, *arrays))
+                part_keys, groups = self.keys(accepted, side)
+                part = Arrivals(
+                    rows=self._packed(side, accepted.columns, times_ms, tags),
+                    sides=np.full(count, side),
+                    groups=groups + len(keys),
+                    times_ms=times_ms,
+                    reached_ms=reached_ms[indices],
+                    has_key=non_null(accepted.columns[self._matcher.widths[side] :], count),
+                )
+                parts.append(part)
+                keys += part_keys
         if not parts:
             return
-        lists, *fields = zip(*parts, strict=True)
-        by_arrival = np.concatenate(positions).argsort(kind="stable")
-        arrivals = Arrivals(
-            picked(list(chain.from_iterable(lists)), by_arrival),
-            *[np.concatenate(field)[by_arrival] for field in fields],
-        )
+        arrivals = _in_arrival_order(parts, np.concatenate(positions))
         if len(parts) > 1:
-            seen: dict[Any, int] = {}
-            firsts = np.fromiter(map(seen.setdefault, keys, range(len(keys))), np.int64, len(keys))
-            numbers = (firsts == np.arange(len(keys))).cumsum() - 1
-            arrivals, keys = arrivals._replace(groups=numbers[firsts][arrivals.groups]), list(seen)
+            keys, key_positions = _distinct(keys)
+            arrivals = arrivals._replace(groups=key_positions[arrivals.groups])
         yield from self._join(arrivals, keys)
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method."""
+        timer_ms = self._timers.next_ms()
+        for state in self._load([key for key, _ in self._values.items()]):
+            assert state.first or state.second, "a key without rows is stored"
+            for rows in (state.first[:], state.second[:]):
+                assert list(rows) == sorted(rows, key=TIME_ORDER), "a list is not in time order"
+            if state.due_ms != NEVER:
+                assert timer_ms is not None and timer_ms <= state.due_ms, "a timer is missing"
+            self._check_key(state)
+
+    @abstractmethod
+    def _check_key(self, state: KeyState) -> None:
+        """Assert the subclass's invariants for one key, as a part of `check_invariants`."""
 
     @abstractmethod
     def _accepted(
@@ -167,3 +189,33 @@ class TimedJoin(TimedFunction):
             return [], times_ms, groups
         rows = self._layouts[side].changelog(RecordBatch.from_rows([row for _, row in restored]))
         return self._packed(side, rows.columns, times_ms, tags), times_ms, groups
+
+
+def _arrival_positions(order: Sequence[tuple[int, int]]) -> list[Ints]:
+    """Return, for each input, the positions of its rows among the rows of both inputs.
+
+    >>> _arrival_positions([(LEFT, 2), (RIGHT, 1), (LEFT, 1)])
+    [array([0, 1, 3]), array([2])]
+    """
+    sides = np.repeat([side for side, _ in order], [count for _, count in order])
+    return [np.flatnonzero(sides == side) for side in (LEFT, RIGHT)]
+
+
+def _in_arrival_order(parts: list[Arrivals], positions: Ints) -> Arrivals:
+    """Concatenate the parts, and sort their rows by `positions`."""
+    row_lists, *array_fields = zip(*parts, strict=True)
+    order = positions.argsort(kind="stable")
+    rows = picked(list(chain.from_iterable(row_lists)), order)
+    return Arrivals(rows, *[np.concatenate(arrays)[order] for arrays in array_fields])
+
+
+def _distinct(keys: list[Any]) -> tuple[list[Any], Ints]:
+    """Return the distinct keys, and the position of each of `keys` among them.
+
+    >>> _distinct(["a", "b", "a", "c"])
+    (['a', 'b', 'c'], array([0, 1, 0, 2]))
+    """
+    first_indices: dict[Any, int] = {}
+    firsts = np.fromiter(map(first_indices.setdefault, keys, range(len(keys))), np.int64, len(keys))
+    is_first = firsts == np.arange(len(keys))
+    return list(first_indices), (is_first.cumsum() - 1)[firsts]

@@ -113,6 +113,10 @@ class Maps:
                 self._large.discard(key)
             yield self._chunk([key], [entries])
 
+    def keys(self) -> list[Any]:
+        """Return the keys that have a map, whose entries may have expired."""
+        return self._table.keys()
+
     def fits_chunk(self, rows: Sequence[bytes]) -> bool:
         """Return whether rows are within the limits of a chunk."""
         return _fits(len(rows), sum(map(len, rows)))

@@ -82,6 +82,9 @@ class Maps(Protocol):
     def parts(self, key: Any) -> Iterator[MapChunk]:
         """Yield one map in any number of chunks."""
 
+    def keys(self) -> list[Any]:
+        """Return the keys that have a map, whose entries may have expired."""
+
     def fits_chunk(self, rows: Sequence[bytes]) -> bool:
         """Return whether rows are within the limits of a chunk."""
 
@@ -340,6 +343,12 @@ class BatchFunction(ABC):
         flags: Ints | None = None,
     ) -> Iterator[RecordBatch]:
         """Emit the changes that replace each packed row in `befores` with the one in `afters`.
+
+            before   after   changes
+            None     b       +I b
+            a        None    -D a
+            a        b       -U a, +U b; only +U b if both rows have the same upsert key
+            a        a       none, or an update with `repeats` or a TTL
 
         Args:
             ranks: A value for each pair that is appended to both of its rows.

@@ -1,9 +1,29 @@
-"""The state of one input of a regular join, which is read in chunks of limited size."""
+"""The state of one input of a regular join, which is read in chunks of limited size.
+
+**State.** Each key has a map from its distinct packed rows to their numbers of copies and matches,
+like Flink's `OuterJoinRecordStateView` for an input without a unique key. One integer has both
+numbers (`_state_values`). A packed row includes its key fields.
+
+**Batches.** `changes` computes each row's number of copies after each change. The join then counts
+the matches, and `apply` stores both. For a batch of the other input, the join reads these rows
+with `runs` or `parts`, and writes their new numbers of matches with `update`.
+
+**Retractions.** Equal SQL values can have different bytes, such as 0.0 and -0.0. If a retraction
+finds no row with its bytes, it removes such a *variant*. Without a variant, it is *unknown* and
+removes nothing. The search for variants scans the key. A large key then gets an *index* from the
+hashes of its rows' canonical forms to the rows. The indexes retain deleted and expired rows, so
+they are all dropped when they may have doubled in size.
+
+**Invariants** between batches:
+
+- A stored row has at least one copy.
+- The index of a key contains all stored rows of that key.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import compress
+from itertools import chain, compress
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -24,9 +44,28 @@ from flowyarn.table.runtime.stateful.function import Input, MapChunk, Maps
 from flowyarn.table.runtime.stateful.join_layout import JoinLayout
 from flowyarn.table.runtime.stateful.layout import Changelog, to_values
 
-#: The state value of a row is its number of copies, plus its number of matches in the upper bits.
 _COPIES_BITS: Final = 32
 _COPIES_MASK: Final = 2**_COPIES_BITS - 1
+
+
+def _state_values(copies: Ints, matches: Ints) -> Ints:
+    """Combine both numbers of each row. Writing the value 0 deletes a row.
+
+    The number of matches can be negative, because `KeyFilter` stores it relative to an offset.
+
+    >>> values = _state_values(copies=np.array([2, 1]), matches=np.array([3, -1]))
+    >>> hex(values[0]), _copies(values).tolist(), _matches(values).tolist()
+    ('0x300000002', [2, 1], [3, -1])
+    """
+    return copies + (matches << _COPIES_BITS)
+
+
+def _copies(values: Ints) -> Ints:
+    return values & _COPIES_MASK
+
+
+def _matches(values: Ints) -> Ints:
+    return values >> _COPIES_BITS
 
 
 class Changes(NamedTuple):
@@ -36,6 +75,8 @@ class Changes(NamedTuple):
         keys: The distinct keys.
         groups: The position of each row's key.
         can_match: Whether each key is free of NULLs.
+        row_keys: The key of each row.
+        packed: The bytes of each row, or of the variant that it retracts.
         copies: The number of copies of each row after its change.
         is_unknown: Whether each change retracts a row that was never added or has expired.
         is_lasting: Whether each row exists before or after the batch, and must be written.
@@ -57,11 +98,14 @@ class Changes(NamedTuple):
 class Stored(NamedTuple):
     """Stored rows for some keys of a batch, grouped by key.
 
+    If the three keys of a batch have 2, 0 and 1 rows, then `keys` is [0, 0, 2], `starts` is
+    [0, 2, 2] and `sizes` is [2, 0, 1].
+
     Attributes:
         keys: The position of each row's key.
         starts: The first row of each key of the batch.
         sizes: The number of rows of each key of the batch.
-        expires_ms: See `MapChunk`.
+        expires_ms: The time at which the first of the rows expires, or infinity.
     """
 
     rows: list[bytes]
@@ -90,10 +134,6 @@ class Stored(NamedTuple):
 
 class JoinRows:
     """Maps the packed rows of each key to their numbers of copies and matches.
-
-    A retraction may have other bytes than the equal stored row. A large key that needs a search for
-    such a row gets an index from the hashes of the canonical forms to the rows. The indexes retain
-    deleted and expired rows, so they are dropped when they may have doubled in size.
 
     Attributes:
         small_max: The number of rows of a key up to which the result of a scan is not cached.
@@ -124,9 +164,9 @@ class JoinRows:
         return Changes(rows, keys, groups, can_match, row_keys, packed, *counts, matches)
 
     def apply(self, changes: Changes, matches: Ints | int) -> None:
-        """Store the rows of a batch with their numbers of matches."""
+        """Store the rows of a batch with their numbers of matches. A row's last change wins."""
         keys, packed = changes.row_keys, changes.packed
-        values = changes.copies + (matches << _COPIES_BITS) * (changes.copies > 0)
+        values = _state_values(changes.copies, matches * (changes.copies > 0))
         if not changes.is_lasting.all():
             lasts, values = changes.is_lasting.tolist(), values[changes.is_lasting]
             keys, packed = list(compress(keys, lasts)), list(compress(packed, lasts))
@@ -140,8 +180,17 @@ class JoinRows:
         self.maps.put(
             list(map(keys.__getitem__, stored.keys[indices].tolist())),
             list(map(stored.rows.__getitem__, indices.tolist())),
-            (stored.copies + (stored.matches << _COPIES_BITS))[indices].tolist(),
+            _state_values(stored.copies, stored.matches)[indices].tolist(),
         )
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method."""
+        for chunk in chain.from_iterable(map(self.maps.parts, self.maps.keys())):
+            assert _copies(np.array(chunk.values, np.int64)).all(), "a stored row has no copies"
+        for key in self._indexes:
+            for chunk in self.maps.parts(key):
+                indexed = {row for _, row in self._search(key, set(self._hashes(chunk.rows)))}
+                assert indexed.issuperset(chunk.rows), "an index lacks a stored row"
 
     # ------------------------------------------------------------------------------------- reading
 
@@ -181,14 +230,14 @@ class JoinRows:
         values, sizes = np.array(chunk.values, np.int64), np.zeros(key_count, np.int64)
         sizes[positions] = chunk.sizes
         stored = Stored(
-            chunk.rows,
-            self._layout.unpack(chunk.rows),
-            values & _COPIES_MASK,
-            values >> _COPIES_BITS,
-            np.arange(key_count).repeat(sizes),
-            sizes.cumsum() - sizes,
-            sizes,
-            chunk.expires_ms,
+            rows=chunk.rows,
+            columns=self._layout.unpack(chunk.rows),
+            copies=_copies(values),
+            matches=_matches(values),
+            keys=np.arange(key_count).repeat(sizes),
+            starts=sizes.cumsum() - sizes,
+            sizes=sizes,
+            expires_ms=chunk.expires_ms,
         )
         is_valid = self._layout.valid_rows(stored.rows, stored.columns)
         return stored if is_valid is None else stored.select(is_valid)
@@ -200,16 +249,27 @@ class JoinRows:
     ) -> tuple[Ints, Flags, Flags]:
         """Return `copies`, `is_unknown` and `is_lasting` of `Changes`.
 
-        A retracted row in `rows` is replaced with an equal stored row that has different bytes.
+        The copies are running sums of the signs. With one stored copy of a, the changes +a, +b, -a
+        and -b result in 2, 1, 1 and 0 copies, and b is not lasting. A negative sum shows that a
+        retraction has found no row with its bytes.
         """
-        stored = np.array(self.maps.get(keys, rows), np.int64) & _COPIES_MASK
+        stored = _copies(np.array(self.maps.get(keys, rows), np.int64))
         ids, firsts = group_ids([pa.array(rows, pa.binary())], len(rows))
         copies = stored + (signs if len(firsts) == len(rows) else Prefixes(ids).sums(signs))
         if copies.min() >= 0:
             is_lasting = (stored > 0) | (copies[last_rows(ids, len(firsts))] > 0)[ids]
             return copies, np.zeros(len(rows), np.bool_), is_lasting
+        return self._count_row_by_row(keys, rows, signs, stored, np.flatnonzero(copies < 0))
+
+    def _count_row_by_row(
+        self, keys: list[Any], rows: list[bytes], signs: Ints, stored: Ints, missing: Ints
+    ) -> tuple[Ints, Flags, Flags]:
+        """Like `_count_copies`, and replace retracted `rows` with the variants that they remove.
+
+        All changes except the unknown retractions count as lasting.
+        """
         counts, totals = dict(zip(rows, stored.tolist(), strict=True)), []
-        variants = self._variants(keys, rows, np.flatnonzero(copies < 0).tolist(), counts)
+        variants = self._variants(keys, rows, missing.tolist(), counts)
         for index, sign in enumerate(signs.tolist()):
             if variants and sign < 0 and not counts[rows[index]]:
                 candidates = [row for row in variants[index] if counts.get(row)]

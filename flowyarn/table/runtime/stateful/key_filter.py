@@ -3,19 +3,39 @@
 A left row matches all right rows of its key, so it can enter or leave the result only when their
 *total* is zero. Other right changes do not read the left rows. They accumulate in the key's
 *offset*, which is missing from the stored numbers of matches until the left rows are next written.
+A right change that moves the total from or to zero is a *flip*. For a key with one left row:
 
-With a TTL, each match must restart the TTL of the matched rows, so the general join is used.
+    right change   total   stored matches   offset   left row
+    insertion      1       1                0        is read, and gains its first match
+    insertion      2       1                1
+    retraction     1       1                0
+    retraction     0       0                0        is read, and loses its last match
+
+With a TTL, each match must restart the TTL of the matched rows, so the general join is used. Both
+joins store their rows in `JoinRows`, so a job can switch between them on a restore. A left row may
+therefore count matches that have expired in an earlier run. Flips do not affect such a row.
+
+**State.** The offsets are a value state. A total is not stored, but summed from the copies of the
+key's right rows. The totals of large keys are cached in memory.
+
+**Invariants** between batches:
+
+- A left row's stored matches plus its key's offset equal the total plus the row's expired matches.
+  `RegularJoin.check_invariants` checks this equation.
+- An offset of 0 is not stored.
+- A cached total is exact.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import compress, islice
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 
+from flowyarn.table.runtime.operators.join import RIGHT
 from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, Totals
 from flowyarn.table.runtime.stateful.function import Values
 from flowyarn.table.runtime.stateful.join_rows import Changes, JoinRows, Stored
@@ -35,8 +55,46 @@ def apply_offsets(offsets: Values, left: JoinRows) -> None:
         offsets.put(keys, [None] * len(keys))
 
 
+class Flipped(NamedTuple):
+    """Left rows that gain their first or lose their last match, as indices into `columns`."""
+
+    columns: list[pa.Array]
+    rows: Ints
+    has_match: Flags
+
+
+class _Counts(NamedTuple):
+    """The total and the offset of each key before a batch, and the batch's change to the total."""
+
+    totals: Ints
+    offsets: Ints
+    net_steps: Ints
+
+    def expired(self, left: Stored) -> Ints:
+        """Return the number of expired matches of each left row."""
+        counts: Ints = np.maximum(left.matches + (self.offsets - self.totals)[left.keys], 0)
+        return counts
+
+    def updated(self, left: Stored) -> Stored:
+        """Return left rows with their numbers of matches after the batch, for an offset of 0."""
+        return left._replace(matches=(self.totals + self.net_steps)[left.keys] + self.expired(left))
+
+
+def _flips(totals: Ints, groups: Ints, steps: Ints) -> Ints:
+    """Return the indices of the steps that raise their key's total to 1 or lower it to 0.
+
+    >>> _flips(totals=np.array([0]), groups=np.zeros(4, int), steps=np.array([1, 1, -1, -1]))
+    array([0, 3])
+    """
+    totals_after = totals[groups] + Prefixes(groups).sums(steps)
+    return np.flatnonzero((steps != 0) & (totals_after <= np.maximum(steps, 0)))
+
+
 class KeyFilter:
-    """Maintains the numbers of matches of the left rows."""
+    """Maintains the numbers of matches of the left rows.
+
+    `Changes.groups` and `Stored.keys` have the position of each row's key in `Changes.keys`.
+    """
 
     def __init__(self, sides: list[JoinRows], offsets: Values, matcher: Matcher) -> None:
         self._left, self._right = sides
@@ -48,62 +106,65 @@ class KeyFilter:
     def apply_left(self, changes: Changes) -> Flags:
         """Store left changes, and return whether each row has a match."""
         totals = self._totals(changes)
-        self._left.apply(changes, (totals - self._read_offsets(changes))[changes.groups])
+        self._left.apply(changes, (totals - self.offsets(changes.keys))[changes.groups])
         return totals[changes.groups] > 0
 
-    def apply_right(self, changes: Changes) -> Iterator[tuple[list[pa.Array], Ints, Flags]]:
-        """Store right changes, and yield the left rows that gain a first or lose a last match.
-
-        Yields:
-            Columns, indices into them, and whether each of these rows now has a match.
-        """
-        keys, groups, by_key = changes.keys, changes.groups, Prefixes(changes.groups)
-        totals, offsets = self._totals(changes), self._read_offsets(changes)
+    def apply_right(self, changes: Changes) -> Iterator[Flipped]:
+        """Store right changes, and yield the left rows that they flip."""
+        keys, groups = changes.keys, changes.groups
+        # The retraction of a missing row, and a key with a NULL, do not change a total.
         steps = changes.rows.signs * ~changes.is_unknown * changes.can_match[groups]
-        running_totals = totals[groups] + by_key.sums(steps)
-        events = np.flatnonzero((steps != 0) & (running_totals <= np.maximum(steps, 0)))
         net_steps = Totals(groups, len(keys)).sums(steps)
-
-        def expired(left: Stored) -> Ints:
-            """Return the matches that have expired in an earlier run of the job with a TTL."""
-            counts: Ints = np.maximum(left.matches + (offsets - totals)[left.keys], 0)
-            return counts
-
-        def flips(left: Stored, chosen: Ints) -> Iterator[tuple[list[pa.Array], Ints, Flags]]:
-            copies = left.copies * (expired(left) == 0)
-            ranges = left.starts[groups[chosen]], left.sizes[groups[chosen]]
-            for _, probe, other in self._matcher.pairs(1, (), (), *ranges):
-                times = copies[other]
-                yield left.columns, other.repeat(times), (steps[chosen[probe]] > 0).repeat(times)
-
-        def update(left: Stored) -> None:
-            matches = (totals + net_steps)[left.keys] + expired(left)
-            self._left.update(keys, left._replace(matches=matches))
-
+        counts = _Counts(self._totals(changes), self.offsets(keys), net_steps)
+        flips = _flips(counts.totals, groups, steps)
         is_read = np.zeros(len(keys), np.bool_)
-        is_read[groups[events]] = True
+        is_read[groups[flips]] = True
         for left, _, large in self._left.runs(keys, is_read):
-            yield from flips(left, events)
-            update(left)
+            yield from self._flipped(left, counts, groups[flips], steps[flips])
+            self._left.update(keys, counts.updated(left))
             for position in large:
-                # One scan for each change keeps the output in order.
-                for event in events[groups[events] == position].reshape(-1, 1):
+                # This key's left rows are read in parts. One scan per flip keeps the output order.
+                for flip in flips[groups[flips] == position].reshape(-1, 1):
                     for part in self._left.parts(keys, position):
-                        yield from flips(part, event)
+                        yield from self._flipped(part, counts, groups[flip], steps[flip])
                 for part in self._left.parts(keys, position):
-                    update(part)
-
-        new_offsets = (offsets + net_steps) * ~is_read
-        is_changed = new_offsets != offsets
-        values = [offset or None for offset in new_offsets[is_changed].tolist()]
-        self._offsets.put(list(compress(keys, is_changed.tolist())), values)
+                    self._left.update(keys, counts.updated(part))
+        self._write_offsets(keys, counts, is_read)
         self._right.apply(changes, 0)
-        for key, total in zip(keys if self._large_totals else (), totals + net_steps, strict=False):
+        if self._large_totals:
+            self._update_large_totals(keys, counts.totals + net_steps)
+
+    def offsets(self, keys: list[Any]) -> Ints:
+        """Return the offset of each key."""
+        return np.array([offset or 0 for offset in self._offsets.get(keys)], np.int64)
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method."""
+        assert all(offset for _, offset in self._offsets.items()), "an offset of 0 is stored"
+        for key, total in self._large_totals.items():
+            copies = sum(part.copies.sum() for part in self._right.parts([key], 0))
+            assert total == copies, "a cached total is wrong"
+
+    def _flipped(
+        self, left: Stored, counts: _Counts, groups: Ints, steps: Ints
+    ) -> Iterator[Flipped]:
+        """Yield each copy of a key's left rows once per flip, given the flips' keys and steps."""
+        copies = left.copies * (counts.expired(left) == 0)
+        starts, sizes = left.starts[groups], left.sizes[groups]
+        for _, flips, rows in self._matcher.pairs(RIGHT, (), (), starts, sizes):
+            repeats = copies[rows]
+            yield Flipped(left.columns, rows.repeat(repeats), (steps[flips] > 0).repeat(repeats))
+
+    def _write_offsets(self, keys: list[Any], counts: _Counts, is_reset: Flags) -> None:
+        offsets = np.where(is_reset, 0, counts.offsets + counts.net_steps)
+        is_changed = offsets != counts.offsets
+        values = [offset or None for offset in offsets[is_changed].tolist()]
+        self._offsets.put(list(compress(keys, is_changed.tolist())), values)
+
+    def _update_large_totals(self, keys: list[Any], totals: Ints) -> None:
+        for key, total in zip(keys, totals, strict=True):
             if self._large_totals.pop(key, 0) and total > self._right.small_max:
                 self._large_totals[key] = int(total)
-
-    def _read_offsets(self, changes: Changes) -> Ints:
-        return np.array([offset or 0 for offset in self._offsets.get(changes.keys)], np.int64)
 
     def _totals(self, changes: Changes) -> Ints:
         """Return the number of right rows that match each key."""

@@ -1,18 +1,45 @@
 """The regular join of two changelogs.
 
-A batch comes from one input, so the rows of the other input do not change while it is processed.
-Only their numbers of matches change, and these are running sums. The changes can therefore be
-computed with arrays, in the order in which row-by-row processing would emit them.
-If the rows of the other input exceed one chunk, that order is kept only within each key. An
-insert-only inner equi-join then keeps only the order of each row's matches.
+This is a symmetric hash join, like Flink's `StreamingJoinOperator`. Each change, called a *probe*,
+is joined with the stored rows of the *other* input that have its key, and is then stored. The rows
+of an outer input and the left rows of a SEMI or ANTI join are *counted*, which means that they
+store their number of matches. Their output *flips* when that number leaves or reaches zero. In a
+LEFT join:
+
+    change     matches of a   output
+    left +a    0              +(a, NULL)
+    right +x   1              -(a, NULL), +(a, x)
+    right -x   0              -(a, x), +(a, NULL)
+
+**Batches.** A batch has the changes of one input, so the other rows do not change meanwhile. Only
+their numbers of matches change, and these are running sums. `_match` therefore computes the output
+with arrays, in the order in which row-by-row processing would emit it.
+
+The other rows are read in *chunks* of limited size. If a batch needs several chunks, the order is
+kept only within each key. `_join_large` handles a key that alone exceeds a chunk. An insert-only
+inner equi-join then keeps only the order of each row's matches.
+
+**TTL.** Rows expire without output, and remain in the numbers of matches of the other rows. A
+retraction is *unknown* if its row is not stored. As in Flink, it is still joined. However, it
+decrements a number of matches only if that number includes an expired row (`_expired_matches`).
+
+**State.** "left" and "right" map each key to its distinct rows, each with its numbers of copies and
+matches (`JoinRows`). `KeyFilter` runs a SEMI or ANTI join that has no condition and no TTL. Its
+state "offsets" has a number per key that must be added to the matches of the key's left rows.
+
+**Invariants** between batches:
+
+- A stored row has at least one copy.
+- The number of matches of a counted row is the total of the copies of the stored rows that match
+  it, plus its expired matches. It is never less than that total.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import compress
 from math import inf
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -21,9 +48,9 @@ from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.changelog import DELETE, INSERT
-from flowyarn.table.runtime.operators.join import LEFT, OUTER
+from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT
 from flowyarn.table.runtime.stateful import shapes
-from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes
+from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, non_null
 from flowyarn.table.runtime.stateful.function import BatchFunction, BatchState, Signature
 from flowyarn.table.runtime.stateful.join_rows import Changes, JoinRows, Stored
 from flowyarn.table.runtime.stateful.key_filter import KeyFilter, apply_offsets
@@ -37,10 +64,46 @@ from flowyarn.table.runtime.stateful.matching import (
 
 #: The number of rows of each input whose expired matches are cached.
 _CACHED_ROWS_MAX: Final = 16_384
+#: The index that selects a row of NULLs.
+_NULLS: Final = -1
+
+
+class _Pairs(NamedTuple):
+    """The matching pairs of a probe and an other row, as indices, ordered by probe.
+
+    Attributes:
+        steps: The change to the other row's number of matches, which is 1, -1 or 0.
+        before: That number before the step. It is meaningful only for a counted row.
+    """
+
+    probes: Ints
+    others: Ints
+    steps: Ints
+    before: Ints
+
+    def flips(self) -> Flags:
+        """Return whether each pair adds the other row's first match or removes its last."""
+        flips: Flags = (self.before == 0) != (self.before + self.steps == 0)
+        return flips
+
+
+class _Joined(NamedTuple):
+    """Output changes, as the indices of their two rows or `_NULLS`.
+
+    Attributes:
+        adds: Whether each change is an insertion rather than a deletion.
+    """
+
+    probes: Ints
+    others: Ints
+    adds: Flags
 
 
 class RegularJoin(BatchFunction):
     """Joins two inputs, each of which may be updating. A key that contains NULL never matches.
+
+    `side` is the input of the batch, `LEFT` (0) or `RIGHT` (1), and `1 - side` is the other input.
+    `changes.groups` has the position of each change's key in `changes.keys`.
 
     Args:
         kind: The join type, as in `Join`.
@@ -64,7 +127,7 @@ class RegularJoin(BatchFunction):
         self._outer = OUTER.get(kind, (False, False))
         self._is_filter = kind in ("SEMI", "ANTI")
         #: Whether the output for the rows of each input depends on their numbers of matches.
-        self._counted = (self._outer[0] or self._is_filter, self._outer[1])
+        self._counted = (self._outer[LEFT] or self._is_filter, self._outer[RIGHT])
 
     def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
         super().start(state, runtime_context)
@@ -98,13 +161,14 @@ class RegularJoin(BatchFunction):
             has_match = self._key_filter.apply_left(changes)
         else:
             for columns, flipped, has_match in self._key_filter.apply_right(changes):
-                yield from self._output([(LEFT, columns, flipped)], has_match == is_semi)
+                yield from self._output({LEFT: Selection(columns, flipped)}, has_match == is_semi)
         if self._is_filter and side == LEFT:
             passes = np.flatnonzero(has_match == is_semi)
-            yield from self._output([(LEFT, rows.columns, passes)], rows.signs[passes] > 0)
+            yield from self._output({LEFT: Selection(rows.columns, passes)}, rows.signs[passes] > 0)
 
     def _join(self, side: int, changes: Changes) -> Iterator[RecordBatch]:
-        is_due = ~changes.can_match
+        """Join a batch chunk by chunk, and then store it."""
+        is_due = ~changes.can_match  # the keys with a NULL are processed with the first chunk
         for others, covered, large in self._sides[1 - side].runs(changes.keys, changes.can_match):
             is_due[covered] = True
             yield from self._match(side, changes, np.flatnonzero(is_due[changes.groups]), others)
@@ -123,24 +187,28 @@ class RegularJoin(BatchFunction):
         rows that have output are therefore gathered first, or the changes are divided.
         """
         state, keys, key = self._sides[1 - side], changes.keys, int(changes.groups[probes[0]])
-        gathered: list[bytes] | None = []
-        is_ordered = len(probes) == 1 or (self._is_filter and side == LEFT)
-        if self._kind == "INNER" and not self.changes.output_has_row_kind:
-            # With a condition, an earlier change could have the last match and win in an upsert.
-            is_ordered |= self._condition is None
-        if not is_ordered:
-            gathered = self._rows_with_output(side, changes, probes)
+        is_ordered = self._can_join_by_chunk(side, probes)
+        gathered = [] if is_ordered else self._rows_with_output(side, changes, probes)
         if gathered is None:
             for half in np.array_split(probes, 2):
                 yield from self._join_large(side, changes, half)
             return
         if is_ordered or self._is_filter:
+            # A SEMI or ANTI join must also count the matches of the rows that have no output.
             deferred = set(gathered)
             for part in state.parts(keys, key):
                 if deferred:
                     part = part.select(np.array([row not in deferred for row in part.rows]))
                 yield from self._match(side, changes, probes, part, is_last=False)
         yield from self._match(side, changes, probes, state.look_up(keys, key, gathered))
+
+    def _can_join_by_chunk(self, side: int, probes: Ints) -> bool:
+        """Return whether the output is in a valid order if all probes meet each chunk in turn."""
+        if len(probes) == 1 or (self._is_filter and side == LEFT):
+            return True
+        is_insert_only = self._kind == "INNER" and not self.changes.output_has_row_kind
+        # With a condition, an earlier change could have the last match and win in an upsert.
+        return is_insert_only and self._condition is None
 
     def _rows_with_output(self, side: int, changes: Changes, probes: Ints) -> list[bytes] | None:
         """Return the other rows of one key that may have output, or None if they exceed a chunk."""
@@ -156,7 +224,9 @@ class RegularJoin(BatchFunction):
                 side, rows.columns, part.columns, part.starts[groups], part.sizes[groups]
             ):
                 if self._is_filter:
-                    other = other[_running(part.matches, other, signs[probe]) <= (signs[probe] < 0)]
+                    # An insertion can flip a row with 0 matches, and a retraction a row with 1.
+                    before = _running(part.matches, other, signs[probe])
+                    other = other[before <= (signs[probe] < 0)]
                 has_output[other] = True
             gathered += compress(part.rows, has_output.tolist())
             if not state.maps.fits_chunk(gathered):
@@ -169,7 +239,7 @@ class RegularJoin(BatchFunction):
         """Join the changes `probes` with stored rows, and update the numbers of matches of both.
 
         Args:
-            is_last: Whether these changes meet no further rows.
+            is_last: Whether these changes meet no further rows, so that they can be padded.
         """
         rows, groups = changes.rows.select(probes), changes.groups[probes]
         signs, is_unknown, matches = rows.signs, changes.is_unknown[probes], changes.matches[probes]
@@ -182,49 +252,59 @@ class RegularJoin(BatchFunction):
             side, rows.columns, others.columns, others.starts[groups], others.sizes[groups]
         ):
             np.add.at(matches, probe, others.copies[other])
-            # As in Flink, the retraction of a row that was never added or has expired is joined.
-            # It must not cancel the match of a different row.
-            steps, unknown = signs[probe], np.flatnonzero(is_unknown[probe])
-            if len(unknown):
-                has_lost = _running(expired, other[unknown], steps[unknown]) > 0
-                steps[unknown[~has_lost]] = 0
+            steps = _steps(signs[probe], is_unknown[probe], other, expired)
             is_matched[other[steps != 0]] = True
             before = _running(others.matches, other, steps) if self._counted[1 - side] else steps
+            pairs = _Pairs(probe, other, steps, before)
             if not self._is_filter:
-                pairs, padded = (probe, other, steps, before), part if is_last else slice(0, 0)
-                probe, other, adds = self._joined(
-                    side, pairs, signs, others.copies, padded, matches
-                )
-                sides = [(side, rows.columns, probe), (1 - side, others.columns, other)]
-                yield from self._output(sides[::-1] if side else sides, adds)
-            elif side != LEFT:
-                has_match = before + steps != 0
-                times = others.copies[other] * ((before != 0) != has_match)
-                adds = (has_match == (self._kind == "SEMI")).repeat(times)
-                yield from self._output([(LEFT, others.columns, other.repeat(times))], adds)
+                joined, causes = _joined(pairs, signs, others.copies, self._outer[1 - side])
+                if self._outer[side] and is_last:
+                    unmatched = part.start + np.flatnonzero(matches[part] == 0)
+                    joined = _with_padded_probes(joined, causes, unmatched, signs)
+                sides = {
+                    side: Selection(rows.columns, joined.probes),
+                    1 - side: Selection(others.columns, joined.others),
+                }
+                yield from self._output(sides, joined.adds)
+            elif side == RIGHT:
+                yield from self._flipped_left_rows(pairs, others)
         changes.matches[probes] = matches
-        if self._counted[1 - side] or self._ttls_ms[1 - side]:
+        if self._counted[1 - side] or self._ttls_ms[1 - side]:  # a write also restarts the TTL
             self._sides[1 - side].update(changes.keys, others, is_matched)
         if may_cancel and (cache := self._expired[1 - side]):
             for row, count in zip(others.rows, expired.tolist(), strict=True):
                 if row in cache:
-                    cache[row] = max(count, 0), cache[row][1]
+                    _, exact_until_ms = cache[row]
+                    cache[row] = max(count, 0), exact_until_ms
+
+    def _flipped_left_rows(self, pairs: _Pairs, left: Stored) -> Iterator[RecordBatch]:
+        """Emit the left rows that enter or leave the result of a SEMI or ANTI join."""
+        repeats = left.copies[pairs.others] * pairs.flips()
+        adds = (pairs.before == 0) == (self._kind == "SEMI")
+        flipped = Selection(left.columns, pairs.others.repeat(repeats))
+        return self._output({LEFT: flipped}, adds.repeat(repeats))
 
     def _expired_matches(self, side: int, changes: Changes, probes: Ints, others: Stored) -> Ints:
         """Return how many of the counted matches of each row in `others` have expired.
 
-        A number may be too low if the unknown retractions among `probes` cannot use it up.
+        A row that counts 5 matches, of which 3 are still stored, has 2 expired matches. A cached
+        number may be too low if the unknown retractions among `probes` cannot use it up.
         """
-        state, cache, key_count = self._sides[side], self._expired[1 - side], len(changes.keys)
+        cache, now_ms = self._expired[1 - side], self._sides[side].maps.now_ms()
         unknown = probes[changes.is_unknown[probes]]
-        needed = np.bincount(changes.groups[unknown], minlength=key_count)[others.keys]
-        cached = np.array([cache.get(row, (0, -inf)) for row in others.rows]).reshape(-1, 2)
-        expired = cached[:, 0].astype(np.int64)
-        is_stale = (expired < needed) & (cached[:, 1] <= state.maps.now_ms()) & (others.matches > 0)
-        if not is_stale.any():
-            return expired
-        stale = others.select(is_stale)
-        counts, sizes, exact_until_ms = stale.matches, np.zeros(key_count, np.int64), inf
+        needed = np.bincount(changes.groups[unknown], minlength=len(changes.keys))[others.keys]
+        cached = [cache.get(row, (0, -inf)) for row in others.rows]
+        lower_bounds, exact_until_ms = np.array(cached).reshape(-1, 2).T
+        expired: Ints = lower_bounds.astype(np.int64)
+        is_stale = (expired < needed) & (exact_until_ms <= now_ms) & (others.matches > 0)
+        if is_stale.any():
+            expired[is_stale] = self._count_expired(side, changes, probes, others.select(is_stale))
+        return expired
+
+    def _count_expired(self, side: int, changes: Changes, probes: Ints, stale: Stored) -> Ints:
+        """Scan the input `side`, and subtract its rows from the numbers of matches of `stale`."""
+        state, cache = self._sides[side], self._expired[1 - side]
+        counts, sizes, exact_until_ms = stale.matches, np.zeros(len(changes.keys), np.int64), inf
         for part in state.scan(changes.keys, stale.sizes > 0):
             counts -= self._weights(side, part.columns, part.keys, part.copies, stale)
             sizes += part.sizes
@@ -234,12 +314,11 @@ class RegularJoin(BatchFunction):
         if len(earlier := np.flatnonzero(is_earlier[: probes[0]])):
             rows = changes.rows.select(earlier)
             counts -= self._weights(side, rows.columns, changes.groups[earlier], rows.signs, stale)
-        expired[is_stale] = counts
         for row in compress(stale.rows, (sizes[stale.keys] > state.small_max).tolist()):
             if len(cache) >= _CACHED_ROWS_MAX:
                 cache.clear()
             cache[row] = 0, exact_until_ms  # `_match` stores the number that remains
-        return expired
+        return counts
 
     def _weights(
         self, side: int, columns: list[pa.Array], keys: Ints, weights: Ints, others: Stored
@@ -254,59 +333,121 @@ class RegularJoin(BatchFunction):
             np.add.at(totals, other, weights[probe])
         return totals
 
-    def _joined(
-        self,
-        side: int,
-        pairs: tuple[Ints, Ints, Ints, Ints],
-        signs: Ints,
-        copies: Ints,
-        part: slice,
-        matches: Ints,
-    ) -> tuple[Ints, Ints, Flags]:
-        """Return the rows of both inputs in each output change, and whether it is an insertion.
-
-        Args:
-            pairs: For each matching pair, its rows in both inputs, the change to the number of
-                matches of the other row, and that number before the change.
-            copies: The number of copies of each row of the other input.
-            part: The rows to pad with NULLs if they have no match.
-            matches: The number of matches of each row.
-        """
-        probe, other, steps, before = pairs
-        times = copies[other]
-        if self._outer[1 - side]:
-            # A row that is padded with NULLs has no joined row that could be retracted.
-            times = times * ((steps != 0) | (before != 0))
-        origins, other = probe.repeat(times), other.repeat(times)
-        probe, adds = origins, signs[origins] > 0
-        if self._outer[1 - side]:
-            # The padded row is deleted before the first match, and inserted after the last one.
-            flips = ((before == 0) != (before + steps == 0)).repeat(times)
-            padded = ((flips + 1).cumsum() - 1 - adds)[flips]
-            times = flips + 1
-            origins, other, adds = probe.repeat(times), other.repeat(times), adds.repeat(times)
-            probe = origins.copy()
-            probe[padded], adds[padded] = -1, ~adds[padded]
-        if self._outer[side]:
-            unmatched = part.start + np.flatnonzero(matches[part] == 0)
-            positions = origins.searchsorted(unmatched)
-            probe, other = np.insert(probe, positions, unmatched), np.insert(other, positions, -1)
-            adds = np.insert(adds, positions, signs[unmatched] > 0)
-        return probe, other, adds
-
-    def _output(
-        self, sides: Sequence[tuple[int, list[pa.Array], Ints]], adds: Flags
-    ) -> Iterator[RecordBatch]:
+    def _output(self, sides: dict[int, Selection], adds: Flags) -> Iterator[RecordBatch]:
+        """Emit the selected rows of the inputs side by side, without their key fields."""
         if not len(adds):
             return
         kinds, widths = np.where(adds, np.int8(INSERT), np.int8(DELETE)), self._matcher.widths
-        selections = [Selection(columns[: widths[side]], rows) for side, columns, rows in sides]
+        selections = [
+            Selection(columns[: widths[side]], rows)
+            for side, (columns, rows) in sorted(sides.items())
+        ]
         for part, columns in side_by_side(selections):
             yield self.emitted(Changelog(columns, kinds[part]))
 
+    def check_invariants(self, *, may_have_expired: bool = True) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method.
+
+        Args:
+            may_have_expired: Whether this or an earlier run of the job has had a TTL.
+        """
+        for side, state in enumerate(self._sides):
+            state.check_invariants()
+            for key in state.maps.keys() if self._counted[side] else ():
+                for stored in state.parts([key], 0):
+                    expired = self._unexplained_matches(side, key, stored)
+                    assert (expired >= 0).all(), "a row counts too few matches"
+                    assert may_have_expired or not expired.any(), "a row counts too many matches"
+        if self._key_filter is not None:
+            self._key_filter.check_invariants()
+
+    def _unexplained_matches(self, side: int, key: Any, stored: Stored) -> Ints:
+        """Return the numbers of matches of a key's rows, minus the stored rows that match them."""
+        counts = stored.matches + (self._key_filter.offsets([key]) if self._key_filter else 0)
+        if non_null(stored.columns[self._matcher.widths[side] :], len(stored.rows)).any():
+            for part in self._sides[1 - side].parts([key], 0):
+                counts -= self._weights(1 - side, part.columns, part.keys, part.copies, stored)
+        return counts
+
+
+def _steps(signs: Ints, is_unknown: Flags, others: Ints, expired: Ints) -> Ints:
+    """Convert the signs of pairs to their steps in place, and use up the `expired` matches.
+
+    An unknown retraction must not cancel the match of a stored row. Here, the other row has one
+    expired match, so only the first of two unknown retractions counts:
+
+    >>> signs, is_unknown = np.array([1, -1, -1]), np.array([False, True, True])
+    >>> _steps(signs, is_unknown, others=np.array([0, 0, 0]), expired=np.array([1])).tolist()
+    [1, -1, 0]
+    """
+    if len(unknown := np.flatnonzero(is_unknown)):
+        has_expired_match = _running(expired, others[unknown], signs[unknown]) > 0
+        signs[unknown[~has_expired_match]] = 0
+    return signs
+
+
+def _joined(pairs: _Pairs, signs: Ints, copies: Ints, pads_others: bool) -> tuple[_Joined, Ints]:
+    """Return the output for each pair and copy of its other row, and each change's causing probe.
+
+    Args:
+        signs: 1 for each probe that adds a row, and -1 for each retraction.
+        copies: The number of copies of each other row.
+        pads_others: Whether the other input is an outer input.
+    """
+    repeats = copies[pairs.others]
+    if pads_others:
+        # A row that is padded with NULLs has no joined row that could be retracted.
+        repeats = repeats * ((pairs.steps != 0) | (pairs.before != 0))
+    probes = pairs.probes.repeat(repeats)
+    joined = _Joined(probes, pairs.others.repeat(repeats), signs[probes] > 0)
+    if pads_others:
+        return _with_padded_others(joined, pairs.flips().repeat(repeats))
+    return joined, probes
+
+
+def _with_padded_others(joined: _Joined, flips: Flags) -> tuple[_Joined, Ints]:
+    """Delete an other row's padded row before its first match, and insert it after its last.
+
+    Each change that flips is doubled, and one of the two becomes the opposite change of the padded
+    row. This is `+x` and `-x` from the module's example, where `a` is the other row 7:
+
+    >>> joined = _Joined(np.array([0, 1]), np.array([7, 7]), adds=np.array([True, False]))
+    >>> joined, causes = _with_padded_others(joined, flips=np.array([True, True]))
+    >>> joined.probes.tolist(), joined.adds.tolist(), causes.tolist()
+    ([-1, 0, 1, -1], [False, True, False, True], [0, 0, 1, 1])
+    """
+    repeats = flips + 1
+    last_copies = repeats.cumsum() - 1
+    padded = (last_copies - joined.adds)[flips]  # the first copy of an insertion
+    causes, adds = joined.probes.repeat(repeats), joined.adds.repeat(repeats)
+    probes = causes.copy()
+    probes[padded], adds[padded] = _NULLS, ~adds[padded]
+    return _Joined(probes, joined.others.repeat(repeats), adds), causes
+
+
+def _with_padded_probes(joined: _Joined, causes: Ints, unmatched: Ints, signs: Ints) -> _Joined:
+    """Insert a padded row for each unmatched probe, after the changes that earlier probes cause.
+
+    >>> joined = _Joined(np.array([0, 2]), np.array([7, 8]), adds=np.array([True, True]))
+    >>> joined = _with_padded_probes(joined, joined.probes, np.array([1]), np.array([1, -1, 1]))
+    >>> joined.probes.tolist(), joined.others.tolist(), joined.adds.tolist()
+    ([0, 1, 2], [7, -1, 8], [True, False, True])
+    """
+    positions = causes.searchsorted(unmatched)
+    return _Joined(
+        np.insert(joined.probes, positions, unmatched),
+        np.insert(joined.others, positions, _NULLS),
+        np.insert(joined.adds, positions, signs[unmatched] > 0),
+    )
+
 
 def _running(totals: Ints, indices: Ints, steps: Ints) -> Ints:
-    """Add each value to the total at its index, and return that total before each addition."""
+    """Add each value to the total at its index, and return that total before each addition.
+
+    >>> totals = np.array([0, 5])
+    >>> _running(totals, indices=np.array([0, 1, 0]), steps=np.array([1, -1, 1])), totals
+    (array([0, 5, 1]), array([2, 4]))
+    """
     before: Ints = totals[indices] + Prefixes(indices).sums(steps) - steps
     np.add.at(totals, indices, steps)
     return before

@@ -398,6 +398,10 @@ class Comparison:
             operator._function.check_invariants()
         if isinstance(self._function, TimedFunction):
             assert sum(map(_late_records, subtasks)) == _late_records(reference)
+        if isinstance(self._function, RegularJoin) and not any(self._draws.ttls_ms):
+            for subtask in subtasks:
+                (operator,) = subtask.chain.operators.values()
+                operator._function.check_invariants(may_have_expired=False)
         expected = list(self._output(reference))
         actual = [change for subtask in subtasks for change in self._output(subtask)]
         if self._case.is_exact:

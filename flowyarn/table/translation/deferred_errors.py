@@ -1,13 +1,44 @@
 """Deferred errors, which keep a filter below a join from failing for rows that the join discards.
 
 The planner moves a term such as `10 / n > 1` ahead of the joins that the query applies first, so
-that they store fewer rows and columns. A row for which the term fails therefore passes, with a
-marker in an additional last column. The term is evaluated again, and raises, if the row is part of
-the result of the joins.
+that they store fewer rows and columns. A row with `n = 0` must then fail the query only if it is
+part of the joins' result. This module rewrites the optimized plan to that effect:
 
-The rewrite follows the optimizer and retains the meaning of each relation. Joins store a row
-without a marker as if they had no such column. It therefore has no effect on the identity or the
-layout of state.
+    Calc k, j                             Calc k, j WHERE check(marker)
+      Join k = j                            Calc k, j, marker
+        Calc k WHERE 10 / n > 1    =>         Join k = j
+          Scan a                                Calc k, outcome AS marker WHERE retained(outcome)
+        Scan b                                    Calc k, attempt(10 / n > 1) AS outcome
+                                                    Scan a
+                                                Scan b
+
+The plans in this file list inputs below their consumer, and use these abbreviations:
+
+- `attempt(c)` calls an `Attempt`, which never raises. Its outcome is NULL if the row passes `c`,
+  and `REJECTED` if it does not. If `c` raises, the outcome is a *marker*, which is a string with
+  the filter's ID and arguments. The markers of several filters are concatenated.
+- `retained(outcome)` is `outcome IS NULL OR outcome <> REJECTED`.
+- `check(marker)` is `marker IS NULL OR $RECHECK(marker)`. `Recheck` evaluates the failed filters
+  again. It raises their error, or returns their result if the error was temporary.
+
+**Two forms.** A consumer requests one of two forms of each input, both of which are cached:
+
+- The *raising* form has the original columns, and raises the errors of its filters. The query's
+  result and most relations, such as a sort, request this form.
+- The *deferring* form also has the rows for which a filter has failed, and the marker as its last
+  column. Joins request this form, and the relations in `_defer` pass the request on to their
+  inputs. A relation that has nothing to defer, or cannot defer, returns its raising form instead.
+
+The raising form of a join is its deferring form followed by `check`. A marker therefore passes
+through consecutive joins, and is checked below the first consumer that needs a raising form.
+
+**Invariants:**
+
+- Both forms start with the original columns. A marker follows exactly if a form has `attempts`.
+- Joins, `GroupAggregate` and volatile relations are never duplicated. If both forms are requested,
+  they are the same relation, or the raising form reads the deferring form.
+- Both forms inherit the *meaning* of the original, which identifies its state in savepoints. Joins
+  store a row with a NULL marker as if it had no such column, so the state layout is also the same.
 """
 
 from __future__ import annotations
@@ -57,8 +88,13 @@ _JOINS: Final = (Join, TemporalJoin, LookupJoin)
 
 
 @dataclass(frozen=True)
-class _Rows:
-    """A rewritten relation. If there are `attempts`, its last column is their marker."""
+class _Deferring:
+    """The deferring form of a relation.
+
+    Attributes:
+        attempts: The filters whose errors the consumer must raise. If there are any, the last
+            column of `relation` is their marker.
+    """
 
     relation: Relation
     attempts: tuple[Attempt, ...] = ()
@@ -73,7 +109,7 @@ class _Rows:
         return [Reference(_STRING, offset + self.width)] if self.attempts else []
 
     def checks(self, offset: int = 0) -> list[Expression]:
-        """Return the terms that raise the deferred errors. See `markers`."""
+        """Return the term `check(marker)` for each of the `markers`."""
         return [
             predicate(
                 "OR",
@@ -102,172 +138,252 @@ class DeferredErrors:
     def __init__(self, settings: Settings, meanings: Meanings) -> None:
         self._settings = settings
         self._meanings = meanings
-        self._checked_results: dict[Relation, Relation] = {}
-        self._marked_results: dict[Relation, _Rows] = {}
+        self._raising_forms: dict[Relation, Relation] = {}
+        self._deferring_forms: dict[Relation, _Deferring] = {}
 
     def rewritten(self, query: Relation) -> Relation:
         """Return the query with the errors of the filters below its joins deferred."""
         for relation in inputs_first(query):  # limits the depth of the recursion
             if isinstance(relation, _JOINS):
-                self._marked(relation)
-        return self._checked(query)
+                self._deferring(relation)
+        return self._raising(query)
 
-    def _checked(self, relation: Relation) -> Relation:
-        """Return a relation with the original columns, which raises all errors of its filters."""
-        if relation not in self._checked_results:
-            result = self._checked_results[relation] = self._check(relation)
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method."""
+        for original, relation in self._raising_forms.items():
+            self._check_form(original, _Deferring(relation))
+        for original, rows in self._deferring_forms.items():
+            self._check_form(original, rows)
+            if isinstance(original, _JOINS) or _must_not_be_copied(original):
+                raising = self._raising_forms.get(original, rows.relation)
+                assert rows.relation in (raising, *raising.inputs), "a relation is duplicated"
+
+    def _check_form(self, original: Relation, rows: _Deferring) -> None:
+        relation, meaning_of = rows.relation, self._meanings.of
+        assert relation.types[: rows.width] == original.types, "the columns have changed"
+        marker = rows.width if rows.attempts else None
+        assert marker_column(relation) == marker, "the marker is misplaced"
+        assert meaning_of(relation) == meaning_of(original), "the meaning has changed"
+
+    # -------------------------------------------------------------------------------- raising forms
+
+    def _raising(self, relation: Relation) -> Relation:
+        if relation not in self._raising_forms:
+            result = self._raising_forms[relation] = self._build_raising(relation)
             self._meanings.inherit(result, relation)
-        return self._checked_results[relation]
+        return self._raising_forms[relation]
 
-    def _marked(self, relation: Relation) -> _Rows:
-        """Return a relation that leaves the errors of its filters to its consumer, if possible."""
-        if relation not in self._marked_results:
-            rows = self._mark(relation) or _Rows(self._checked(relation))
-            self._marked_results[relation] = rows
-            self._meanings.inherit(rows.relation, relation)
-        return self._marked_results[relation]
+    def _build_raising(self, relation: Relation) -> Relation:
+        """Return the raising form, which by default reads the raising forms of the inputs.
 
-    def _check(self, relation: Relation) -> Relation:
-        is_marked = relation in self._marked_results and _has_one_form(relation)
-        if is_marked or isinstance(relation, _JOINS):
-            rows = self._marked(relation)
+        A join is followed by a check. A `Calc` above a join performs that check itself, after its
+        own terms, so that the rows that it discards do not raise:
+
+            Calc k WHERE k < j    =>    Calc k WHERE k < j AND check(marker)
+              Join                        deferring(Join)
+        """
+        must_reuse = relation in self._deferring_forms and _must_not_be_copied(relation)
+        if must_reuse or isinstance(relation, _JOINS):
+            rows = self._deferring(relation)
             return rows.unmarked(rows.checks())
         if isinstance(relation, GroupAggregate) and relation.is_domain:
-            source = self._marked(relation.input).unmarked([])  # a domain may have more values
-            self._meanings.inherit(source, relation.input)
-            return with_inputs(relation, [source])
+            return self._unchecked_domain(relation)
         if isinstance(relation, Calc) and _follows_joins(relation) and not self._stores(relation):
-            rows = self._marked(relation.input)
+            rows = self._deferring(relation.input)
             if rows.attempts:
                 condition = conjunction([*conjuncts(relation.condition), *rows.checks()])
                 return Calc(rows.relation, condition, relation.columns)
-        return with_inputs(relation, list(map(self._checked, relation.inputs)))
+        return with_inputs(relation, list(map(self._raising, relation.inputs)))
+
+    def _unchecked_domain(self, domain: GroupAggregate) -> Relation:
+        """Drop the marker without a check below the values for which a subquery is computed.
+
+        Additional values do not change the result, and the outer query checks its own rows.
+
+            GroupAggregate BY k    =>    GroupAggregate BY k
+              input                        Calc k
+                                             deferring(input)
+        """
+        source = self._deferring(domain.input).unmarked([])
+        self._meanings.inherit(source, domain.input)
+        return with_inputs(domain, [source])
+
+    # ------------------------------------------------------------------------------ deferring forms
+
+    def _deferring(self, relation: Relation) -> _Deferring:
+        if relation not in self._deferring_forms:
+            rows = self._defer(relation) or _Deferring(self._raising(relation))
+            self._deferring_forms[relation] = rows
+            self._meanings.inherit(rows.relation, relation)
+        return self._deferring_forms[relation]
+
+    def _defer(self, relation: Relation) -> _Deferring | None:
+        """Return the deferring form, or None if the raising form must be used instead."""
+        if relation in self._raising_forms and _must_not_be_copied(relation):
+            return None
+        match relation:
+            case Join() | TemporalJoin() | LookupJoin():
+                return self._defer_join(relation)
+            case Calc() if not self._stores(relation):
+                return self._defer_calc(relation, self._deferring(relation.input))
+            case GroupAggregate(key_filter=Expression() as condition):
+                return self._defer_groups(relation, condition)
+            case Union():
+                return _defer_union(list(map(self._deferring, relation.parts)))
+            case AssignWindows() if relation.windows.kind == "SESSION":
+                return None  # an additional row could change the sessions of other rows
+            case StateTtl() | WatermarkAssigner() | AssignWindows():
+                return _forward_marker(relation, self._deferring(relation.input))
+        return None
 
     def _stores(self, relation: Calc | LookupJoin) -> bool:
         """Return whether an operator stores its results by input row, in order to retract them."""
         varies = isinstance(relation, LookupJoin) or is_volatile_relation(relation)
         return varies and relation.is_updating and not self._settings.batch
 
-    def _mark(self, relation: Relation) -> _Rows | None:
-        if relation in self._checked_results and _has_one_form(relation):
-            return None
-        match relation:
-            case Join() | TemporalJoin() | LookupJoin():
-                return self._mark_join(relation)
-            case Calc() if not self._stores(relation):
-                return self._mark_calc(relation, self._marked(relation.input))
-            case GroupAggregate(key_filter=Expression() as condition):
-                return self._mark_groups(relation, condition)
-            case Union():
-                return _union(list(map(self._marked, relation.parts)))
-            case AssignWindows() if relation.windows.kind == "SESSION":
-                return None
-            case StateTtl() | WatermarkAssigner() | AssignWindows():
-                rows = self._marked(relation.input)
-                if rows.attempts:
-                    result = replace(relation, input=rows.relation)
-                    return _Rows(_with_last_marker(result, rows.markers()), rows.attempts)
-        return None
+    def _defer_calc(self, calc: Calc, rows: _Deferring) -> _Deferring | None:
+        """Replace the terms that can raise with an attempt. `rows` replaces the input.
 
-    def _mark_groups(self, groups: GroupAggregate, condition: Expression) -> _Rows | None:
-        """Also aggregate the rows for whose keys `condition` raises, and mark their groups."""
-        rows = self._marked(groups.input)
+            Calc k + 1 WHERE k > 0 AND 10 / n > 1
+              input
+            =>
+            Calc k + 1, combined(marker, outcome) AS marker WHERE retained(outcome)
+              Calc k, marker, attempt(10 / n > 1) AS outcome WHERE k > 0
+                deferring(input)
+
+        A `Calc` without such terms only forwards the marker of its input.
+        """
+        direct, attempted = _split_condition(calc.condition)
+        if attempted is None or not can_raise(attempted):
+            markers = [(_MARKER, marker) for marker in rows.markers()]
+            result = Calc(rows.relation, calc.condition, (*calc.columns, *markers))
+            return _Deferring(result, rows.attempts) if rows.attempts else None
+
+        # The lower `Calc` forwards only the used columns. If these are [2, 5], then 5 becomes 1.
+        values = [*[value for _, value in calc.columns], *rows.markers()]
+        used = sorted(frozenset().union(*map(references, values)))
+        call, input_columns = self._attempt(attempted, calc), identity(rows.relation)
+        lower = Calc(rows.relation, direct, (*[input_columns[n] for n in used], ("$attempt", call)))
+
+        outcome = lower.reference(len(used))
+        marker = _combined([*[renumbered(m, used.index) for m in rows.markers()], outcome])
+        columns = [(name, renumbered(value, used.index)) for name, value in calc.columns]
+        upper = Calc(lower, _retained(outcome), (*columns, (_MARKER, marker)))
+        return _Deferring(upper, (*rows.attempts, call.function))
+
+    def _defer_groups(self, groups: GroupAggregate, condition: Expression) -> _Deferring | None:
+        """Defer a condition `c` on the keys, which the optimizer has moved below an aggregation.
+
+        A marker cannot pass through an aggregation. The rows for whose keys `c` raises are
+        aggregated without a check, and a second attempt marks their groups. The errors of all other
+        rows are raised before the aggregation.
+
+            GroupAggregate BY k
+              Calc k WHERE c
+            =>
+            Calc k, count, outcome AS marker WHERE retained(outcome)
+              Calc k, count, attempt(c) AS outcome
+                GroupAggregate BY k
+                  Calc k WHERE marker IS NULL OR attempt(c) IS NOT NULL OR $RECHECK(marker)
+                    deferring(Calc k WHERE c)
+        """
+        rows = self._deferring(groups.input)
         if not rows.attempts:
             return None
         outcome = self._attempt(renumbered(condition, groups.keys.__getitem__), groups)
         has_failed = predicate("NOT", predicate("IS NULL", outcome))
-        ((is_unmarked, recheck),) = [check.operands for check in rows.checks()]
+        (check,) = rows.checks()
+        is_unmarked, recheck = check.operands
         source = rows.unmarked([disjunction([is_unmarked, has_failed, recheck])])
         self._meanings.inherit(source, groups.input)
         result = replace(groups, input=source)
         self._meanings.inherit(result, groups)
-        return self._mark_calc(Calc(groups, condition, tuple(identity(groups))), _Rows(result))
-
-    def _mark_calc(self, calc: Calc, rows: _Rows) -> _Rows | None:
-        terms = conjuncts(calc.condition)
-        # Only the operator of a `Calc` can read the watermark.
-        start = max([n + 1 for n, term in enumerate(terms) if uses_watermark(term)], default=0)
-        others = [term for term in terms[start:] if not is_harmless(term)]
-        condition = conjunction(others)
-        if condition is None or not can_raise(condition):
-            markers = [(_MARKER, marker) for marker in rows.markers()]
-            result = Calc(rows.relation, calc.condition, (*calc.columns, *markers))
-            return _Rows(result, rows.attempts) if rows.attempts else None
-        call = self._attempt(condition, calc)
-        values = [*[value for _, value in calc.columns], *rows.markers()]
-        used = sorted(frozenset().union(*map(references, values)))
-        attempted = Calc(
-            rows.relation,
-            conjunction([*terms[:start], *filter(is_harmless, terms[start:])]),
-            (*map(identity(rows.relation).__getitem__, used), ("$attempt", call)),
-        )
-        outcome = attempted.reference(len(used))
-        marker = _combined([*[renumbered(m, used.index) for m in rows.markers()], outcome])
-        columns = [(name, renumbered(value, used.index)) for name, value in calc.columns]
-        is_retained = predicate(
-            "OR",
-            predicate("IS NULL", outcome),
-            predicate("<>", outcome, Constant(_STRING, REJECTED)),
-        )
-        result = Calc(attempted, is_retained, (*columns, (_MARKER, marker)))
-        return _Rows(result, (*rows.attempts, call.function))
+        key_filter = Calc(groups, condition, tuple(identity(groups)))
+        return self._defer_calc(key_filter, _Deferring(result))
 
     def _attempt(self, condition: Expression, relation: SingleRel) -> UserCall:
-        """Return the call of an `Attempt` on a relation's input, with harmless arguments."""
+        """Return `attempt(condition)` on a relation's input.
+
+        The largest harmless subexpressions that read columns become the arguments. For example,
+        `10 / (n + 1) > k` becomes an `Attempt` of `10 / $0 > $1` with the arguments `n + 1, k`.
+        """
         arguments: list[Expression] = []
 
-        def change(node: Expression) -> Expression | None:
+        def as_argument(node: Expression) -> Expression | None:
             if not references(node) or not is_harmless(node):
                 return None
             arguments.append(node)
             return Reference(node.data_type, len(arguments) - 1)
 
-        test = rewrite(condition, change)
+        test = rewrite(condition, as_argument)
         values = [self._meanings.value(part, relation.input) for part in (condition, *arguments)]
         # An upgrade can add a guard, which must also exclude the failed rows that joins store.
         filter_id = digest(values, self._meanings.of(relation).filters)
         attempt = Attempt(test, filter_id, self._settings.zone)
         return UserCall(_STRING, attempt, "$ATTEMPT", tuple(arguments))
 
-    def _mark_join(self, join: Join | TemporalJoin | LookupJoin) -> _Rows:
-        is_blocked = join.kind == "FULL" or (isinstance(join, LookupJoin) and self._stores(join))
-        sides = [
-            _Rows(self._checked(source))
-            if is_blocked or (side and isinstance(join, TemporalJoin))
-            else self._marked(source)
-            for side, source in enumerate(join.inputs)
-        ]
-        width, shift = sides[0].width, len(sides[0].markers())
-        terms = [
-            renumbered(term, lambda column: column + shift * (column >= width))
-            for term in conjuncts(join.condition)
-        ]
+    def _defer_join(self, join: Join | TemporalJoin | LookupJoin) -> _Deferring:
+        """Forward or check the marker of each input.
+
+        A marker is forwarded if filtering the join's result is the same as filtering that input:
+
+            Join INNER k = j    =>    Calc k, j, combined(a.marker, b.marker) AS marker
+              a                         Join INNER k = j
+              b                           deferring(a)
+                                          deferring(b)
+
+        The NULL-padded input of an outer join, and the right input of a SEMI or ANTI join, decide
+        the result for the other input's rows. Their markers are checked as soon as a row matches.
+        If only `b` has a marker:
+
+            Join LEFT k = j     =>    Calc k, j
+              a                         Join LEFT k = j AND check(b.marker)
+              b                           deferring(a)
+                                          deferring(b)
+        """
+        sides = [self._join_input(join, side) for side in range(len(join.inputs))]
+        left = sides[0]
+        terms = [_after_left_marker(term, left) for term in conjuncts(join.condition)]
         markers, attempts = list[Expression](), list[Attempt]()
         for side, rows in enumerate(sides):
-            offset = side * (width + shift)
+            old_offset, offset = (left.width, len(left.relation.fields)) if side else (0, 0)
             markers += rows.markers(offset)
-            if filtered_input(join.kind, {side * width}, width, in_on=False) == side:
+            is_forwarded = filtered_input(join.kind, {old_offset}, left.width, in_on=False) == side
+            if is_forwarded:
                 attempts += rows.attempts
-            else:  # whether a row of this input matches changes the result for the other input
+            else:
                 terms += rows.checks(offset)
         result = with_inputs(join, [rows.relation for rows in sides])
         if not markers:
-            return _Rows(result)
+            return _Deferring(result)
         assert isinstance(result, _JOINS), "only the inputs were replaced"
         result = replace(result, condition=conjunction(terms))
         self._meanings.inherit(result, join)
         if not attempts:
-            return _Rows(_without(result, markers))
-        return _Rows(_with_last_marker(result, markers), tuple(dict.fromkeys(attempts)))
+            return _Deferring(_without(result, markers))
+        return _Deferring(_with_last_marker(result, markers), tuple(dict.fromkeys(attempts)))
+
+    def _join_input(self, join: Join | TemporalJoin | LookupJoin, side: int) -> _Deferring:
+        """Return the form in which a join reads its left (0) or right (1) input."""
+        must_raise = (
+            join.kind == "FULL"  # it discards no rows
+            or (isinstance(join, LookupJoin) and self._stores(join))
+            or (isinstance(join, TemporalJoin) and side == 1)  # a row replaces the previous version
+        )
+        source = join.inputs[side]
+        return _Deferring(self._raising(source)) if must_raise else self._deferring(source)
 
 
-def _has_one_form(relation: Relation) -> bool:
+def _must_not_be_copied(relation: Relation) -> bool:
     """Return whether a copy of a relation would duplicate its state or compute different values."""
     return isinstance(relation, GroupAggregate) or is_volatile_relation(relation)
 
 
 def _follows_joins(calc: Calc) -> bool:
-    """Return whether a `Calc` reads a join, or filters the result of a window function."""
+    """Return whether a `Calc` reads a join, or filters the result of a join or a window function.
+
+    The planner also moves terms below a window function, ahead of the terms that remain above it.
+    """
     source = calc.input
     if calc.condition is None:
         return isinstance(source, _JOINS)
@@ -276,12 +392,60 @@ def _follows_joins(calc: Calc) -> bool:
     return isinstance(source, (*_JOINS, AssignWindows))
 
 
-def _union(parts: Sequence[_Rows]) -> _Rows | None:
+def _split_condition(condition: Expression | None) -> tuple[Expression | None, Expression | None]:
+    """Return the terms that a `Calc` evaluates directly, and the terms for an attempt.
+
+    *Harmless* terms, which are deterministic and cannot raise, are evaluated directly. So are all
+    terms up to the last that reads the watermark, which only the operator of a `Calc` can do.
+    """
+    terms = conjuncts(condition)
+    start = max([n + 1 for n, term in enumerate(terms) if uses_watermark(term)], default=0)
+    direct = [*terms[:start], *filter(is_harmless, terms[start:])]
+    attempted = [term for term in terms[start:] if not is_harmless(term)]
+    return conjunction(direct), conjunction(attempted)
+
+
+def _retained(outcome: Expression) -> Expression:
+    is_marker = predicate("<>", outcome, Constant(_STRING, REJECTED))
+    return predicate("OR", predicate("IS NULL", outcome), is_marker)
+
+
+def _after_left_marker(term: Expression, left: _Deferring) -> Expression:
+    """Renumber a join's term. If `k, j` become `k, marker, j`, then `$0 < $1` becomes `$0 < $2`."""
+    shift = len(left.markers())
+    return renumbered(term, lambda column: column if column < left.width else column + shift)
+
+
+def _forward_marker(relation: SingleRel, rows: _Deferring) -> _Deferring | None:
+    """Pass a marker through a relation that retains the columns of its input.
+
+    A `Calc` is needed only if the relation appends columns:
+
+        AssignWindows    =>    Calc k, window_start, ..., marker
+          input                  AssignWindows
+                                   deferring(input)
+    """
+    if not rows.attempts:
+        return None
+    result = replace(relation, input=rows.relation)
+    return _Deferring(_with_last_marker(result, rows.markers()), rows.attempts)
+
+
+def _defer_union(parts: Sequence[_Deferring]) -> _Deferring | None:
+    """Forward the markers of a union's inputs.
+
+    If only `a` has a marker:
+
+        Union    =>    Union
+          a              deferring(a)
+          b              Calc k, NULL AS marker
+                           deferring(b)
+    """
     attempts = tuple(dict.fromkeys([attempt for rows in parts for attempt in rows.attempts]))
     if not attempts:
         return None
     branches = [rows.relation if rows.attempts else _with_null(rows.relation) for rows in parts]
-    return _Rows(Union(tuple(branches)), attempts)
+    return _Deferring(Union(tuple(branches)), attempts)
 
 
 def _with_null(relation: Relation) -> Relation:
@@ -302,6 +466,7 @@ def _without(relation: Relation, markers: Sequence[Expression]) -> Calc:
 def _with_last_marker(relation: Relation, markers: Sequence[Expression]) -> Relation:
     """Combine the markers that a relation has forwarded into its last column."""
     width = len(relation.fields)
+    # The result of a SEMI or ANTI join lacks the right input's columns.
     markers = [marker for marker in markers if max(references(marker)) < width]
     if markers == [Reference(_STRING, width - 1)]:
         return relation
@@ -310,6 +475,7 @@ def _with_last_marker(relation: Relation, markers: Sequence[Expression]) -> Rela
 
 
 def _combined(markers: Sequence[Expression]) -> Expression:
+    """Concatenate one or two markers. The result is NULL only if all are NULL."""
     if len(markers) == 1:
         return markers[0]
     left, right = markers

@@ -16,9 +16,11 @@ from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.functions import MapFunction
 from flowyarn.errors import FlowyarnError
 from flowyarn.table import EnvironmentSettings, StreamTableEnvironment
+from flowyarn.table.plan.relations import Relation
 from flowyarn.table.runtime.stateful.function import BatchFunction, Signature
 from flowyarn.table.runtime.stateful.layout import Changelog
 from flowyarn.table.translation import local_aggregation
+from flowyarn.table.translation.deferred_errors import DeferredErrors
 from flowyarn_engine.operators.functions import calc
 
 from . import functions
@@ -150,6 +152,20 @@ def _always(rows: Changelog) -> bool:
     return True
 
 
+@contextmanager
+def _checking_deferred_errors() -> Iterator[None]:
+    """Check the invariants of `DeferredErrors` for each query that a `with` block plans."""
+    rewritten = DeferredErrors.rewritten
+
+    def checked(self: DeferredErrors, query: Relation) -> Relation:
+        plan = rewritten(self, query)
+        self.check_invariants()
+        return plan
+
+    with patch.object(DeferredErrors, "rewritten", checked):
+        yield
+
+
 class _Job:
     """A job of several queries that may be stopped with a savepoint and resumed.
 
@@ -210,6 +226,7 @@ class _Job:
         with (
             proven(self._directory / "proofs") if is_proven else nullcontext(),
             _merging_small_batches() if setting.merges_small_batches else nullcontext(),
+            _checking_deferred_errors(),
         ):
             self._insert(session)
         self._sinks.complete(part)

@@ -15,7 +15,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from client_environment import create_client_environment
+import run_directory
+from client_environment import shared_client_environment
 from hadoop import Hadoop, User, running_cluster
 from requirements import require_java
 from run_directory import scratch_directory
@@ -36,14 +37,24 @@ def _java() -> None:
     require_java()
 
 
+@pytest.fixture(scope="session")
+def default_client(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A default install that all clusters of a run share, so that it is packed only once.
+
+    Its packed archives belong in the sibling directory `cache`.
+    """
+    run = run_directory.current() or tmp_path_factory.getbasetemp()
+    return shared_client_environment(run / "default-client")
+
+
 @pytest.fixture(scope="module")
-def hadoop(server_pool: ServerPool) -> Hadoop:
+def hadoop(server_pool: ServerPool, default_client: Path) -> Hadoop:
     """The cluster that the tests of this directory share."""
-    return server_pool.get("hadoop", _running_hadoop)
+    return server_pool.get("hadoop", lambda: _running_hadoop(default_client))
 
 
 @contextmanager
-def _running_hadoop() -> Iterator[Hadoop]:
+def _running_hadoop(client: Path) -> Iterator[Hadoop]:
     directory = scratch_directory()
     try:
         if os.environ.get("FLOWYARN_E2E_HADOOP"):
@@ -54,11 +65,9 @@ def _running_hadoop() -> Iterator[Hadoop]:
             yield Hadoop(Path(conf_dir), Path(yarn).parent, directory / "users", cache)
             return
         home = directory / "hadoop"
-        client = create_client_environment(directory / "client")
+        cache = client.with_name("cache")
         with running_cluster(home):
-            yield Hadoop(
-                home / "conf", home / "bin", directory / "users", directory / "cache", client
-            )
+            yield Hadoop(home / "conf", home / "bin", directory / "users", cache, client)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 

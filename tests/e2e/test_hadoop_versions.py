@@ -13,7 +13,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from client_environment import create_client_environment
 from company import Company, application_of, running_company, succeeded
 from hadoop import Hadoop, User, run_tool, running_cluster, wait_until
 from ledger import JVM, SUPERVISOR, Ledger
@@ -40,15 +39,11 @@ INDEXED_LOGS = (
 
 
 @pytest.fixture(scope="module")
-def client() -> Iterator[Path]:
+def client(default_client: Path) -> Path:
     """A default install, next to the cache of its packed environment."""
     if shutil.which("micromamba") is None:
         pytest.skip("needs micromamba")
-    directory = scratch_directory()
-    try:
-        yield create_client_environment(directory / "client")
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
+    return default_client
 
 
 @pytest.fixture

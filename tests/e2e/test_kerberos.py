@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
-from client_environment import create_client_environment
 from company import JOB_SIZES, Company, application_of, running_company, succeeded
 from deadline import DEADLINE_S
 from hadoop import wait_until
@@ -13,9 +13,8 @@ from ledger import SUPERVISOR
 
 
 @pytest.fixture(scope="module")
-def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Company]:
-    client = create_client_environment(tmp_path_factory.mktemp("client"))
-    with running_company("--kerberos", "--nodes", "1", client_prefix=client) as cluster:
+def company(default_client: Path) -> Iterator[Company]:
+    with running_company("--kerberos", "--nodes", "1", client_prefix=default_client) as cluster:
         yield cluster
 
 

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,12 +16,15 @@ from deadline import DEADLINE_S
 from hive import MetastoreServer
 from kafka_server import KafkaServer
 from ports import free_port
+from processes import await_condition
 from run_directory import scratch_directory
 from server_pool import ServerPool
 from services import SearchServer, Service, service_directory
 from standalone import StandaloneCluster
 
+from flowyarn.client.connect import connect
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
+from flowyarn.errors import FlowyarnError
 from flowyarn.hadoop.hdfs import filesystem
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"
@@ -39,6 +43,31 @@ def start_cluster_of_module() -> Iterator[Callable[..., StandaloneCluster]]:
 @pytest.fixture
 def start_cluster() -> Iterator[Callable[..., StandaloneCluster]]:
     yield from _starter()
+
+
+@pytest.fixture(scope="session")
+def _cluster_of_worker() -> Iterator[StandaloneCluster]:
+    cluster = StandaloneCluster(task_managers=1, slots=3)
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture
+def shared_cluster(
+    _cluster_of_worker: StandaloneCluster, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[StandaloneCluster]:
+    """A cluster with three free slots and default options, which lists earlier tests' jobs.
+
+    A test that kills the JobManager or the TaskManager must use `start_cluster` instead.
+    """
+    monkeypatch.setenv("FLOW_CONF_DIR", str(_cluster_of_worker.directory / "conf"))
+    rest = connect(_cluster_of_worker.client_options)
+    yield _cluster_of_worker
+    for job in rest.get("/jobs/overview")["jobs"]:
+        if job["end-time"] < 0:
+            with suppress(FlowyarnError):  # the job can end in the meantime
+                rest.patch(f"/jobs/{job['jid']}?mode=cancel")
+    await_condition(lambda: rest.get("/overview")["slots-available"] == 3)
 
 
 def _starter() -> Iterator[Callable[..., StandaloneCluster]]:

@@ -6,6 +6,7 @@ third of the size of `.venv`. It also shows that the declared dependencies are s
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import sys
@@ -31,6 +32,18 @@ def create_client_environment(prefix: Path, *extras: str, packages: Sequence[str
             if target.parent.name == "bin":  # the first line of a script names its interpreter
                 scripts = os.fsencode(sysconfig.get_path("scripts"))
                 target.write_bytes(source.read_bytes().replace(scripts, os.fsencode(target.parent)))
+    return prefix
+
+
+def shared_client_environment(directory: Path) -> Path:
+    """Return an environment without extras in `directory`. Only the first caller creates it."""
+    directory.mkdir(exist_ok=True)
+    prefix = directory / "client"
+    with (directory / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (directory / "ready").exists():
+            create_client_environment(prefix)
+            (directory / "ready").touch()
     return prefix
 
 

@@ -145,7 +145,8 @@ def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[C
         home = directory / "hadoop"
         require("krb5kdc", "kadmin.local", "kinit")
         with running_cluster(home, *kind):
-            yield Company(home, directory / "users", directory / "cache", client_prefix)
+            cache = (client_prefix.parent if client_prefix else directory) / "cache"
+            yield Company(home, directory / "users", cache, client_prefix)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 from kafka_server import KafkaServer
-from standalone import StandaloneCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -25,17 +24,12 @@ PROGRAMS = Path(__file__).with_name("pyflink_programs")
 Run = Callable[..., list[str]]
 
 
-@pytest.fixture(scope="module")
-def cluster(start_cluster_of_module: Callable[..., StandaloneCluster]) -> StandaloneCluster:
-    return start_cluster_of_module(task_managers=1, slots=2)
-
-
 @pytest.fixture(params=["embedded", "cluster"])
 def run(request: pytest.FixtureRequest) -> Iterator[Run]:
     if request.param == "embedded":
         target = ["-t", "local"]
     else:
-        target = ["-m", f"127.0.0.1:{request.getfixturevalue('cluster').rest_port}"]
+        target = ["-m", f"127.0.0.1:{request.getfixturevalue('shared_cluster').rest_port}"]
 
     def run(program: str, *arguments: object, **variables: str) -> list[str]:
         command = [sys.executable, "-m", "flowyarn.cli.main", "run", *target]

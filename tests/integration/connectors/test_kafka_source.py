@@ -6,7 +6,6 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,6 +16,7 @@ import pytest
 from deadline import DEADLINE_S
 from kafka_server import KafkaServer
 from processes import await_condition
+from standalone import StandaloneCluster
 
 from flowyarn.common import RestartStrategies, SimpleStringSchema, Types, WatermarkStrategy
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
@@ -249,7 +249,7 @@ def test_job_fails_when_records_at_the_starting_offset_were_deleted(kafka: Kafka
 
 def test_source_is_exactly_once_when_slots_are_killed(
     kafka: KafkaServer,
-    start_cluster: Callable[..., Any],
+    shared_cluster: StandaloneCluster,
     tmp_path: Path,
 ) -> None:
     topic, count = kafka.new_topic(3), 1000
@@ -264,7 +264,7 @@ def test_source_is_exactly_once_when_slots_are_killed(
             os.kill(os.getpid(), signal.SIGKILL)
         return value
 
-    env = start_cluster(task_managers=1, slots=2).environment()
+    env = shared_cluster.environment()
     env.set_parallelism(2)
     env.enable_checkpointing(50)
     env.set_restart_strategy(RestartStrategies.fixed_delay_restart(5, 50))
@@ -279,7 +279,7 @@ def test_source_is_exactly_once_when_slots_are_killed(
 
 
 def test_source_reports_offset_lag_and_error_metrics(
-    kafka: KafkaServer, start_cluster: Callable[..., Any]
+    kafka: KafkaServer, shared_cluster: StandaloneCluster
 ) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, ['{"a": 1}', "{", '{"a": 3}'])
@@ -287,7 +287,7 @@ def test_source_reports_offset_lag_and_error_metrics(
     schema = JsonRowDeserializationSchema.builder().type_info(row).build()
     builder = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)
     builder.set_group_id(topic).set_value_only_deserializer(schema).skip_deserialization_errors()
-    env = start_cluster(task_managers=1, slots=1).environment(1)
+    env = shared_cluster.environment(1)
     env.enable_checkpointing(50)
     stream = env.from_source(builder.build(), WatermarkStrategy.no_watermarks(), "kafka")
     stream.sink_to(DiscardingSink())

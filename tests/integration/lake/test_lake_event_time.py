@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 from collections import Counter
-from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
 from random import Random
@@ -80,11 +79,6 @@ def table(request: pytest.FixtureRequest, tmp_path: Path) -> Table:
     return Table(request.param, tmp_path)
 
 
-@pytest.fixture(scope="module")
-def cluster(start_cluster_of_module: Callable[..., Any]) -> Any:
-    return start_cluster_of_module(task_managers=1, slots=3)
-
-
 @pytest.mark.extended(except_every=4)
 @pytest.mark.parametrize(
     ("parallelism", "computed", "column"),
@@ -99,7 +93,7 @@ def test_windows_over_a_streaming_read_are_complete_when_slot_processes_are_kill
     computed: str,
     column: str,
     table: Table,
-    cluster: StandaloneCluster,
+    shared_cluster: StandaloneCluster,
     tmp_path: Path,
 ) -> None:
     rng, rows, out = Random(parallelism), [("a", 10_000)], tmp_path / "windows"
@@ -125,7 +119,7 @@ def test_windows_over_a_streaming_read_are_complete_when_slot_processes_are_kill
     table.append(rows)
     for _ in range(2):
         grow()
-    env = cluster.environment(parallelism)
+    env = shared_cluster.environment(parallelism)
     env.enable_checkpointing(200)
     env.set_restart_strategy(RestartStrategies.fixed_delay_restart(20, 50))
     tables = StreamTableEnvironment.create(env)
@@ -148,7 +142,7 @@ def test_windows_over_a_streaming_read_are_complete_when_slot_processes_are_kill
     try:
         await_condition(are_all_windows_there, 60, 0.1)
         grow()
-        kill_a_slot(cluster, rng)
+        kill_a_slot(shared_cluster, rng)
         for _ in range(2):
             grow()
         await_condition(are_all_windows_there, 60, 0.1)

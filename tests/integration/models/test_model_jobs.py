@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -26,20 +25,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 PREDICT = "ML_PREDICT(TABLE t, MODEL m, DESCRIPTOR(s))"
 PROVIDERS = pytest.mark.parametrize("provider", ["python", "openai"])
-
-
-@pytest.fixture(scope="module")
-def shared_cluster(start_cluster_of_module: Callable[..., StandaloneCluster]) -> StandaloneCluster:
-    return start_cluster_of_module(task_managers=1, slots=1)
-
-
-@pytest.fixture
-def cluster(shared_cluster: StandaloneCluster) -> Iterator[StandaloneCluster]:
-    """The shared cluster. Remaining jobs are canceled, because the next test needs the slot."""
-    yield shared_cluster
-    for job in get(shared_cluster, "/jobs")["jobs"]:
-        if job["status"] not in ("FINISHED", "FAILED", "CANCELED"):
-            flow("cancel", job["id"], "-m", f"localhost:{shared_cluster.rest_port}")
 
 
 def get(cluster: StandaloneCluster, path: str) -> Any:
@@ -100,7 +85,7 @@ def committed(directory: Path) -> list[tuple[Any, ...]]:
 
 @PROVIDERS
 def test_output_is_exact_across_a_killed_slot_and_a_new_model_version(
-    provider: str, cluster: StandaloneCluster, server: OpenAiServer, tmp_path: Path
+    provider: str, shared_cluster: StandaloneCluster, server: OpenAiServer, tmp_path: Path
 ) -> None:
     def await_commits(count: int) -> None:
         target = len(committed(tmp_path)) + count
@@ -109,19 +94,25 @@ def test_output_is_exact_across_a_killed_slot_and_a_new_model_version(
     # The retries leave requests pending at checkpoints.
     attempts: Counter[str] = Counter()
     server.status = lambda text: attempts.update([text]) or (429 if attempts[text] == 1 else 200)
-    job = start(cluster, tmp_path, ddl(provider, server)).get_job_client()
+    job = start(shared_cluster, tmp_path, ddl(provider, server)).get_job_client()
     await_commits(10)
-    slots = [process for process in cluster.family() if process.ppid() != cluster.task_manager.pid]
+    slots = [
+        process
+        for process in shared_cluster.family()
+        if process.ppid() != shared_cluster.task_manager.pid
+    ]
     assert slots
     for slot in slots:
         slot.kill()
-    await_restore(cluster, str(job.get_job_id()))
+    await_restore(shared_cluster, str(job.get_job_id()))
     await_commits(20)
     savepoint = job.stop_with_savepoint(False, str(tmp_path / "savepoints")).result()
 
     restore = f"SET 'execution.state-recovery.path' = '{savepoint}'"
-    job = start(cluster, tmp_path, restore, ddl(provider, server, model="v2")).get_job_client()
-    await_restore(cluster, str(job.get_job_id()))
+    job = start(
+        shared_cluster, tmp_path, restore, ddl(provider, server, model="v2")
+    ).get_job_client()
+    await_restore(shared_cluster, str(job.get_job_id()))
     await_commits(20)
     job.stop_with_savepoint(False, str(tmp_path / "savepoints")).result()
     rows_of.cache_clear()
@@ -139,21 +130,21 @@ def test_output_is_exact_across_a_killed_slot_and_a_new_model_version(
 def test_failed_job_leaves_no_key_in_logs_captures_or_rest_responses(
     provider: str,
     options: dict[str, str],
-    cluster: StandaloneCluster,
+    shared_cluster: StandaloneCluster,
     server: OpenAiServer,
     tmp_path: Path,
 ) -> None:
     server.status = lambda text: 401
     model = ddl(provider, server, api_key=KEY, **options)
-    result = start(cluster, tmp_path, "SET 'restart-strategy.type' = 'none'", model)
+    result = start(shared_cluster, tmp_path, "SET 'restart-strategy.type' = 'none'", model)
     with pytest.raises(JobFailedError):
         result.wait()
     job_id = result.get_job_client().get_job_id()
     for route in ("", "/plan", "/config", "/exceptions"):
-        assert KEY not in str(get(cluster, f"/jobs/{job_id}{route}"))
-    assert KEY not in cluster.output() + cluster.output("job_manager")
+        assert KEY not in str(get(shared_cluster, f"/jobs/{job_id}{route}"))
+    assert KEY not in shared_cluster.output() + shared_cluster.output("job_manager")
     if provider == "python":
-        debug = ["debug", str(job_id), "-m", f"localhost:{cluster.rest_port}"]
+        debug = ["debug", str(job_id), "-m", f"localhost:{shared_cluster.rest_port}"]
         flow(*debug, "--output", tmp_path / "call")
         assert KEY.encode() not in (tmp_path / "call").read_bytes()
         replay = flow(*debug, stdin="up\np list(self.options)\nq\n")

@@ -13,6 +13,7 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 from pyarrow import parquet
+from standalone import StandaloneCluster
 
 from flowyarn.cli.main import flow
 from flowyarn.common import Configuration, Encoder, Time, Types, WatermarkStrategy
@@ -145,19 +146,21 @@ class Job:
 @pytest.mark.extended(after=1)
 @pytest.mark.parametrize("compacted", [0, pytest.param(3, marks=pytest.mark.slow)])
 def test_job_restores_with_new_operator_and_different_parallelism(
-    start_cluster: Callable[..., Any], tmp_path: Path, compacted: int
+    shared_cluster: StandaloneCluster, tmp_path: Path, compacted: int
 ) -> None:
-    cluster, job = start_cluster(task_managers=1, slots=3), Job(tmp_path, compacted)
+    job = Job(tmp_path, compacted)
     savepoint = ""
     for parallelism, new in ((1, False), (3, True)):
-        client = job.start(cluster.environment(parallelism), savepoint, new)
+        client = job.start(shared_cluster.environment(parallelism), savepoint, new)
         job.await_more()
         savepoint = client.stop_with_savepoint(False, job.savepoints).result(DEADLINE_S)
         assert client.get_job_status().result(DEADLINE_S) is JobStatus.FINISHED
         moved = Path(savepoint).rename(tmp_path / f"moved-{parallelism}")
         savepoint = str(moved)
     job.go.touch()
-    job.start(cluster.environment(2), savepoint).get_job_execution_result().result(DEADLINE_S)
+    job.start(shared_cluster.environment(2), savepoint).get_job_execution_result().result(
+        DEADLINE_S
+    )
     job.check()
 
 
@@ -182,11 +185,11 @@ def test_files_awaiting_compaction_are_restored_from_savepoint(
 
 @pytest.mark.slow
 def test_running_job_is_rescaled(
-    start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    shared_cluster: StandaloneCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    cluster, job = start_cluster(task_managers=1, slots=3), Job(tmp_path)
-    client = job.start(cluster.environment(1))
-    job_id, address = str(client.get_job_id()), f"localhost:{cluster.rest_port}"
+    job = Job(tmp_path)
+    client = job.start(shared_cluster.environment(1))
+    job_id, address = str(client.get_job_id()), f"localhost:{shared_cluster.rest_port}"
 
     def parallelism() -> set[int]:
         return {vertex.parallelism for vertex in client.progress().vertices}
@@ -211,16 +214,16 @@ def test_running_job_is_rescaled(
 @pytest.mark.parametrize("interval_ms", [0, 100])
 @pytest.mark.extended
 def test_collected_results_are_exactly_once_across_rescaling(
-    start_cluster: Callable[..., Any], tmp_path: Path, interval_ms: int
+    shared_cluster: StandaloneCluster, tmp_path: Path, interval_ms: int
 ) -> None:
-    cluster, go = start_cluster(task_managers=1, slots=3), tmp_path / "go"
+    go = tmp_path / "go"
 
     def slowly(value: int) -> int:
         if not go.exists():
             time.sleep(0.02)
         return value
 
-    env = cluster.environment(1)
+    env = shared_cluster.environment(1)
     if interval_ms:
         env.enable_checkpointing(interval_ms)
     numbers = env.from_source(
@@ -229,7 +232,7 @@ def test_collected_results_are_exactly_once_across_rescaling(
     with numbers.map(slowly).rebalance().execute_and_collect() as results:
         client = results.get_job_client()
         assert client is not None
-        where = ["-m", f"localhost:{cluster.rest_port}", str(client.get_job_id())]
+        where = ["-m", f"localhost:{shared_cluster.rest_port}", str(client.get_job_id())]
         received = []
         for parallelism in ("3", "2"):
             received += [next(results) for _ in range(20)]
@@ -242,12 +245,12 @@ def test_collected_results_are_exactly_once_across_rescaling(
 @pytest.mark.parametrize("source", [NumberSequenceSource, EndlessNumbers])
 @pytest.mark.slow
 def test_job_without_checkpoint_interval_is_restored_and_rescaled(
-    start_cluster: Callable[..., Any], tmp_path: Path, source: type[NumberSequenceSource]
+    shared_cluster: StandaloneCluster, tmp_path: Path, source: type[NumberSequenceSource]
 ) -> None:
     """Files are committed exactly once: at the end, or periodically for an unbounded source."""
-    cluster, job = start_cluster(task_managers=1, slots=3), Job(tmp_path, 0, 0, source)
-    client = job.start(cluster.environment(1))
-    address = f"localhost:{cluster.rest_port}"
+    job = Job(tmp_path, 0, 0, source)
+    client = job.start(shared_cluster.environment(1))
+    address = f"localhost:{shared_cluster.rest_port}"
     where = ["-m", address, str(client.get_job_id())]
 
     def await_work() -> None:
@@ -261,7 +264,7 @@ def test_job_without_checkpoint_interval_is_restored_and_rescaled(
     assert job.lines() and not job.lines() - EXPECTED, (
         "all output up to the savepoint must be committed"
     )
-    client = job.start(cluster.environment(3), savepoint)
+    client = job.start(shared_cluster.environment(3), savepoint)
     where = ["-m", address, str(client.get_job_id())]
     await_work()
     assert flow(["rescale", *where, "-p", "2"]) == 0
@@ -269,17 +272,19 @@ def test_job_without_checkpoint_interval_is_restored_and_rescaled(
     assert flow(["cancel", "-s", job.savepoints, *where]) == 0
     savepoint = max(Path(job.savepoints).iterdir(), key=lambda path: path.stat().st_mtime)
     job.go.touch()
-    job.start(cluster.environment(1), str(savepoint)).get_job_execution_result().result(DEADLINE_S)
+    job.start(shared_cluster.environment(1), str(savepoint)).get_job_execution_result().result(
+        DEADLINE_S
+    )
     job.check()
 
 
 @pytest.mark.slow
 def test_cli_triggers_inspects_and_disposes_savepoints(
-    start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    shared_cluster: StandaloneCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    cluster, job = start_cluster(task_managers=1, slots=1), Job(tmp_path)
-    client = job.start(cluster.environment(1))
-    job_id, where = str(client.get_job_id()), ["-m", f"localhost:{cluster.rest_port}"]
+    job = Job(tmp_path)
+    client = job.start(shared_cluster.environment(1))
+    job_id, where = str(client.get_job_id()), ["-m", f"localhost:{shared_cluster.rest_port}"]
     job.await_more()
 
     def run_flow(*command: str) -> str:
@@ -308,7 +313,7 @@ def test_cli_triggers_inspects_and_disposes_savepoints(
     with pytest.raises(JobCancelledError):
         client.get_job_execution_result().result(DEADLINE_S)
     job.go.touch()
-    job.start(cluster.environment(1), path).get_job_execution_result().result(DEADLINE_S)
+    job.start(shared_cluster.environment(1), path).get_job_execution_result().result(DEADLINE_S)
     job.check()
 
 

@@ -344,24 +344,26 @@ class DeferredErrors:
         sides = [self._join_input(join, side) for side in range(len(join.inputs))]
         left = sides[0]
         terms = [_after_left_marker(term, left) for term in conjuncts(join.condition)]
-        markers, attempts = list[Expression](), list[Attempt]()
+        forwarded, checked, attempts = list[Expression](), list[Expression](), list[Attempt]()
         for side, rows in enumerate(sides):
             old_offset, offset = (left.width, len(left.relation.fields)) if side else (0, 0)
-            markers += rows.markers(offset)
             is_forwarded = filtered_input(join.kind, {old_offset}, left.width, in_on=False) == side
             if is_forwarded:
+                forwarded += rows.markers(offset)
                 attempts += rows.attempts
             else:
+                checked += rows.markers(offset)
                 terms += rows.checks(offset)
         result = with_inputs(join, [rows.relation for rows in sides])
-        if not markers:
+        if not (forwarded or checked):
             return _Deferring(result)
         assert isinstance(result, _JOINS), "only the inputs were replaced"
         result = replace(result, condition=conjunction(terms))
         self._meanings.inherit(result, join)
-        if not attempts:
-            return _Deferring(_without(result, markers))
-        return _Deferring(_with_last_marker(result, markers), tuple(dict.fromkeys(attempts)))
+        if not forwarded:
+            return _Deferring(_without(result, checked))
+        marked = _with_last_marker(result, forwarded, checked)
+        return _Deferring(marked, tuple(dict.fromkeys(attempts)))
 
     def _join_input(self, join: Join | TemporalJoin | LookupJoin, side: int) -> _Deferring:
         """Return the form in which a join reads its left (0) or right (1) input."""
@@ -463,14 +465,19 @@ def _without(relation: Relation, markers: Sequence[Expression]) -> Calc:
     return Calc(relation, None, tuple(columns))
 
 
-def _with_last_marker(relation: Relation, markers: Sequence[Expression]) -> Relation:
-    """Combine the markers that a relation has forwarded into its last column."""
+def _with_last_marker(
+    relation: Relation, markers: Sequence[Expression], checked: Sequence[Expression] = ()
+) -> Relation:
+    """Combine a relation's forwarded `markers` into its last column, and drop the `checked` ones.
+
+    A later `Recheck` does not know the filters of a checked marker, and would discard its row.
+    """
     width = len(relation.fields)
     # The result of a SEMI or ANTI join lacks the right input's columns.
-    markers = [marker for marker in markers if max(references(marker)) < width]
-    if markers == [Reference(_STRING, width - 1)]:
+    present = [marker for marker in (*markers, *checked) if max(references(marker)) < width]
+    if present == [Reference(_STRING, width - 1)]:
         return relation
-    rows = _without(relation, markers)
+    rows = _without(relation, present)
     return replace(rows, columns=(*rows.columns, (_MARKER, _combined(markers))))
 
 

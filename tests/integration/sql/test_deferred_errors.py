@@ -137,3 +137,21 @@ def test_function_is_called_again_only_after_it_has_failed(tmp_path: Path) -> No
     tables.create_temporary_function("is_small", udf(is_small, result_type=DataTypes.BOOLEAN()))
     assert ids_of(tables, QUERIES["inner"].format("is_small(a.id)")) == [0, 1, 2]
     assert len(log.read_text().split()) == COUNT + 2
+
+
+@pytest.mark.parametrize("join", ["a LEFT JOIN b", "b RIGHT JOIN a"])
+def test_outer_join_emits_the_row_whose_on_term_fails_only_once(join: str, tmp_path: Path) -> None:
+    """The join checks the marker of `b`, and must forward only the marker of `a`."""
+    tables, has_failed = environment(tmp_path, [1]), tmp_path / "has-failed"
+
+    def fails_once(number: int) -> bool:
+        if not has_failed.exists():
+            has_failed.touch()
+            raise TimeoutError
+        return True
+
+    tables.create_temporary_function("fails_once", udf(fails_once, result_type=DataTypes.BOOLEAN()))
+    sql = f"""SELECT COALESCE(b.id, -1) FROM {join} ON a.id = b.id AND fails_once(b.id)
+        WHERE 2 / (a.id + 1) > 0"""
+    assert ids_of(tables, sql) == [-1, 1]
+    assert has_failed.exists()

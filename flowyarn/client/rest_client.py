@@ -118,8 +118,7 @@ class RestClient:
             proxy.
         socket_path: A Unix socket owned by the user, to connect to instead of `address`.
         token: The token for the server at `socket_path`.
-        page: The address at which the user's browser opens the web UI with the user's permissions.
-            Defaults to `address`.
+        page: The address at which the user's browser opens the web UI. Defaults to `address`.
         proofs: The verification methods for an HTTPS server. The server must pass one of them.
         trusted_token: The token for a plain HTTP server in a trusted network, or None if the
             network is not trusted.
@@ -174,7 +173,7 @@ class RestClient:
 
     @property
     def page(self) -> str:
-        """The address of the web UI for the user's browser."""
+        """The address of the web UI for the user's browser, without a token."""
         return self._page or self.url
 
     def web_address(self, *, view: bool = False) -> str:
@@ -199,7 +198,8 @@ class RestClient:
         if view:
             return f"{self.url}/#token={view_token(token)}"
         page_host = urlsplit(self._page or "").hostname or ""
-        host = page_host if is_loopback(page_host) else ""
+        # The server binds a token only to its random host name, never to plain `localhost`.
+        host = page_host if page_host.endswith(".localhost") else ""
         return f"{self.page}/#token={page_token(token, host)}"
 
     # ------------------------------------------------------------------------------- requests

@@ -15,6 +15,7 @@ from flowyarn.errors import (
     JobNotFoundError,
     UsageError,
 )
+from flowyarn_engine.rpc.auth import page_token
 
 
 @pytest.mark.parametrize(
@@ -38,6 +39,15 @@ def test_parse_address_normalizes_to_url(address, meant):
 def test_invalid_address_raises_usage_error(address):
     with pytest.raises(UsageError, match="invalid JobManager address"):
         parse_address(address)
+
+
+@pytest.mark.parametrize(
+    ("host", "bound_host"), [("c0ffee.localhost", "c0ffee.localhost"), ("localhost", "")]
+)
+def test_web_ui_token_is_bound_only_to_a_random_host_name(tmp_path, host, bound_host):
+    page = f"http://{host}:8081"
+    client = RestClient("localhost", socket_path=tmp_path / "socket", token="t", page=page)
+    assert client.web_address() == f"{page}/#token={page_token('t', bound_host)}"
 
 
 def test_requests_use_v1_prefix_and_bearer_token(cluster):

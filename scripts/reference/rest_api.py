@@ -81,9 +81,7 @@ authentication can send the token as the password.
 | The value of `security.rest.token`. By default, `flow` derives it from the cluster's secret. |
 
 A REST server that listens on a loopback address, which is the default, grants Read access without a
-token. The server also grants Owner access without a token to processes of the user who started the
-cluster. Proxies and other processes with a listening socket need a token. Browsers need the URL
-from `flow web` for Owner access.
+token. The other levels require a token, even from the user who started the cluster.
 
 A REST server that listens on a non-loopback address requires a token for every endpoint, and uses
 HTTPS by default. A direct connection to a JobManager on YARN always requires a token. See

@@ -26,7 +26,7 @@ from deadline import DEADLINE_S
 from kafka_server import KafkaServer
 from standalone import StandaloneCluster
 
-from flowyarn.system.run_directory import web_ui_access_file
+from flowyarn.client.connect import connect
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import WAITS_MS
 
 IMAGES = Path(__file__).resolve().parents[2] / "docs" / "images"
@@ -257,7 +257,9 @@ def capture_all(
     cluster: StandaloneCluster, browser: Browser, directory: Path, sql_job: str
 ) -> None:
     """Run the demo jobs and take every screenshot."""
-    url = json.loads(web_ui_access_file(cluster.rest_port).read_text())["page"]
+    rest = connect(cluster.client_options)
+    browser.open(rest.web_address())  # the tab stores the token
+    url = rest.page
     refunds_id = submit(cluster, directory / "refunds.py", REFUNDS_JOB)
     revenue_id = submit(cluster, directory / "revenue.py", REVENUE_JOB)
     payments_id = submit(cluster, directory / "payments.py", sql_job)

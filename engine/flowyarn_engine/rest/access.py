@@ -17,11 +17,11 @@ A server that is bound to a non-loopback address requires a token for all levels
 can be configured to do the same. The web UI's static files are exempt, because they contain no
 data. The server behind YARN's proxies checks no tokens (see `server.create_proxied_app`).
 
-On loopback, the kernel reports which user opened a connection (`peer.py`). The owner's processes
-therefore need a token only for the `TOKEN` level. Browsers are an exception, because they run
-untrusted code. A browser counts as the owner only if it uses the host name that was generated for
-the web UI (`page_host`). No other party can have stored content in the browser under that name.
-A process that may be a proxy does not count as the owner.
+The user of a local connection is irrelevant, because any of the owner's processes can be a proxy.
+
+On loopback, the owner's browser opens the web UI under a random host name (`page_host`). Another
+user may have served this port earlier and left a service worker at `localhost`, which could steal
+the token. No other party can have stored content in the browser under the random name.
 """
 
 from __future__ import annotations
@@ -40,20 +40,18 @@ from starlette.datastructures import Headers
 from starlette.requests import Request
 from starlette.responses import Response
 
-from flowyarn.system.addresses import host_of
-from flowyarn_engine.rest.peer import is_owner, peer_user
+from flowyarn_engine.rest.peer import peer_user
 from flowyarn_engine.rest.requests import RestError
 from flowyarn_engine.rpc.auth import page_token, view_token
 
 __all__ = [
     "CONNECTION",
-    "UNAUTHORIZED_MESSAGE",
+    "CURL_EXAMPLE",
     "Access",
     "Authorizer",
     "Endpoint",
     "may_act",
     "may_read_logs",
-    "peer_user",
     "describe_client",
 ]
 
@@ -63,10 +61,17 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 CONNECTION: Final = "connection"
 #: The key in the ASGI `state` under which the `Authorizer` stores itself.
 _AUTHORIZER: Final = "authorizer"
-#: The default message for an unauthenticated client.
-UNAUTHORIZED_MESSAGE: Final = (
-    "This is for the cluster's owner. Run `flow web` to print a browser URL. Other clients can "
-    "send the token from that URL as `Authorization: Bearer ...`."
+#: The header has single quotes, because JSON would escape double quotes in the response.
+CURL_EXAMPLE: Final = "curl -H 'Authorization: Bearer TOKEN' URL"
+_NEEDS_TOKEN: Final = (
+    f"This request requires an access token. Send it as in `{CURL_EXAMPLE}`. To get the token, run "
+    "`flow web` or `flow web -m HOST:PORT` as the user who started this server, and copy the part "
+    "after `#token=`. In a browser, open the whole URL."
+)
+_NEEDS_FULL_ACCESS_TOKEN: Final = (
+    "This request requires the full-access token, which `flow` commands send automatically. For "
+    "other clients, start the cluster with `security.rest.token`, and send its value as in "
+    f"`{CURL_EXAMPLE}`."
 )
 
 
@@ -91,7 +96,8 @@ class Authorizer:
         for_all: Whether every access level requires a token.
         view_logs: Whether the read-only token also grants access to logs.
         page_host: The host name that the owner's browser uses for this server.
-        rejection_message: The message for an unauthenticated client.
+        rejection_message: The message for an unauthenticated client. By default, the message
+            explains how to get and send the cluster's token.
     """
 
     def __init__(
@@ -101,7 +107,7 @@ class Authorizer:
         for_all: bool,
         view_logs: bool = False,
         page_host: str = "",
-        rejection_message: str = UNAUTHORIZED_MESSAGE,
+        rejection_message: str | None = None,
     ) -> None:
         self._tokens = (
             {}
@@ -115,20 +121,20 @@ class Authorizer:
         )
         self._for_all = for_all
         self._rejection_message = rejection_message
-        self._page_host = page_host
 
     def guarded(self, endpoint: Endpoint, access: Access) -> Endpoint:
         """Wrap a handler so that it rejects requests without `access` with status 401."""
+        message = _NEEDS_FULL_ACCESS_TOKEN if access is Access.TOKEN else _NEEDS_TOKEN
 
         async def checked(request: Request) -> Response:
-            if not await self.admits(request, access):
-                raise RestError(401, self._rejection_message)
+            if not self.admits(request, access):
+                raise RestError(401, self._rejection_message or message)
             request.scope.setdefault("state", {})[_AUTHORIZER] = self
             return await endpoint(request)
 
         return checked
 
-    async def admits(self, request: Request, access: Access) -> bool:
+    def admits(self, request: Request, access: Access) -> bool:
         """Return whether the client has the given access level."""
         if not self._tokens or (access is Access.READ and not self._for_all):
             return True
@@ -136,25 +142,19 @@ class Authorizer:
         for token, granted_access in self._tokens.items():
             if hmac.compare_digest(credential, token.encode()):
                 return granted_access >= access
-        if access is Access.TOKEN or self._for_all:
-            return False
-        host = host_of(request.headers.get("host", ""))
-        if _is_browser(request.headers) and host != self._page_host:
-            return False
-        connection = request.scope.get("state", {}).get(CONNECTION)
-        return connection is not None and await asyncio.to_thread(is_owner, connection)
+        return False
 
 
-async def may_act(request: Request) -> bool:
+def may_act(request: Request) -> bool:
     """Return whether the client may change jobs, so the web UI can hide forbidden actions."""
     authorizer: Authorizer = request.scope["state"][_AUTHORIZER]
-    return await authorizer.admits(request, Access.OWNER)
+    return authorizer.admits(request, Access.OWNER)
 
 
-async def may_read_logs(request: Request) -> bool:
+def may_read_logs(request: Request) -> bool:
     """Return whether a response of the `READ` level may quote a log for this client."""
     authorizer: Authorizer = request.scope["state"][_AUTHORIZER]
-    return await authorizer.admits(request, Access.LOGS)
+    return authorizer.admits(request, Access.LOGS)
 
 
 async def describe_client(request: Request) -> str:
@@ -178,15 +178,3 @@ def _credential(headers: Headers) -> bytes:
         with suppress(ValueError):
             return base64.b64decode(value).partition(b":")[2]
     return value.strip().encode() if scheme.lower() == "bearer" else b""
-
-
-def _is_browser(headers: Headers) -> bool:
-    """Return whether a request may be from a browser.
-
-    The check uses the `Sec-Fetch-*`, `Origin` and `User-Agent` headers. JavaScript that runs in a
-    browser cannot suppress all of them.
-    """
-    has_browser_header = (
-        "sec-fetch-site" in headers or "sec-fetch-mode" in headers or "origin" in headers
-    )
-    return has_browser_header or headers.get("user-agent", "").startswith("Mozilla/")

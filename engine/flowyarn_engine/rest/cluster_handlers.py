@@ -56,7 +56,7 @@ class ClusterHandlers:
 
     async def config(self, request: Request) -> Response:
         """Return the flowyarn version and the web UI's settings, such as its refresh interval."""
-        can_cancel = self._configuration.get(options.WEB_CANCEL) and await may_act(request)
+        can_cancel = self._configuration.get(options.WEB_CANCEL) and may_act(request)
         return JSONResponse(
             {
                 "refresh-interval": self._configuration.get(options.WEB_REFRESH).to_millis(),
@@ -81,7 +81,7 @@ class ClusterHandlers:
         it is returned only to clients with permission to read logs.
         """
         overview = cluster_responses.overview(self._jobs.overview(), __version__)
-        if "last-start-failure" in overview and not await may_read_logs(request):
+        if "last-start-failure" in overview and not may_read_logs(request):
             del overview["last-start-failure"]
         return JSONResponse(overview)
 

@@ -85,9 +85,7 @@ class JobHandlers:
         jobs = sorted(self._summaries(), key=lambda job: job["end-time"] >= 0)
         # An archived job quotes no logs, and the fields of its overview may have any type.
         archived = set(self._jobs.archives)
-        jobs = [
-            job if job["jid"] in archived else await _as_permitted(request, job) for job in jobs
-        ]
+        jobs = [job if job["jid"] in archived else _as_permitted(request, job) for job in jobs]
         restarts = {"jobmanager-restarts": self._jobs.restarts} if self._jobs.restarts else {}
         return JSONResponse({"jobs": jobs, **restarts})
 
@@ -205,7 +203,7 @@ class JobHandlers:
     async def job(self, request: Request) -> Response:
         """Return a job's status, timestamps, vertices and plan."""
         details = job_responses.job_details(self._job(request))
-        return JSONResponse(await _as_permitted(request, details))
+        return JSONResponse(_as_permitted(request, details))
 
     async def cancel(self, request: Request) -> Response:
         """Cancel a job without a savepoint.
@@ -250,7 +248,7 @@ class JobHandlers:
         Literals are replaced with `?` unless the client is the cluster's owner.
         """
         job = self._job(request)
-        return JSONResponse(job_responses.statements(job, with_literals=await may_act(request)))
+        return JSONResponse(job_responses.statements(job, with_literals=may_act(request)))
 
     async def plan(self, request: Request) -> Response:
         """Return a job's execution plan, which lists the vertices and their inputs."""
@@ -531,7 +529,6 @@ def _job_graph(data: bytes) -> graph_pb.JobGraph:
     return graph
 
 
-async def _as_permitted(request: Request, job: metrics.Json) -> metrics.Json:
+def _as_permitted(request: Request, job: metrics.Json) -> metrics.Json:
     """Remove quoted logs and exceptions from a job's JSON, unless the client may read logs."""
-    redacted = job_responses.without_logs(job)
-    return job if redacted == job or await may_read_logs(request) else redacted
+    return job if may_read_logs(request) else job_responses.without_logs(job)

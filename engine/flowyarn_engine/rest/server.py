@@ -30,7 +30,7 @@ from flowyarn.config import options
 from flowyarn.errors import FlowyarnError, JobNotFoundError
 from flowyarn.system.addresses import is_loopback
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.rest.access import UNAUTHORIZED_MESSAGE, Access, Authorizer, Endpoint
+from flowyarn_engine.rest.access import Access, Authorizer, Endpoint
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
 from flowyarn_engine.rest.operation_handlers import OperationHandlers
@@ -249,7 +249,7 @@ def guarded_application(
     page_host: str,
     prefixes: Sequence[str] = ("", "/v1"),
     pages: WebUi | None = None,
-    unauthorized_message: str = UNAUTHORIZED_MESSAGE,
+    unauthorized_message: str | None = None,
 ) -> Starlette:
     """Create an application that authenticates direct clients.
 
@@ -259,7 +259,7 @@ def guarded_application(
         token, token_for_all, page_host: See `create_app`.
         prefixes: The path prefixes under which every route is served.
         pages: The web UI, or None to serve no web UI.
-        unauthorized_message: The message for an unauthenticated client.
+        unauthorized_message: The message for an unauthenticated client, or None for the default.
     """
     bind_address = configuration.get(options.REST_BIND_ADDRESS)
     guard = Middleware(Guard, bind_address=bind_address, names=_own_names(configuration))

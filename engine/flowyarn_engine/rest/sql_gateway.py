@@ -17,7 +17,7 @@ from starlette.responses import Response
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.version import __version__
-from flowyarn_engine.rest.access import Access
+from flowyarn_engine.rest.access import CURL_EXAMPLE, Access
 from flowyarn_engine.rest.requests import RestError, fields_of
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rest.server import RouteSpec, guarded_application
@@ -28,8 +28,8 @@ VERSIONS: Final = ("V1", "V2", "V3")
 #: values.
 STATEMENT_BYTES_MAX: Final = 16 << 20
 _UNAUTHORIZED_MESSAGE: Final = (
-    "The SQL gateway requires its token, which `flow sql-gateway token` prints. Send it as "
-    "`Authorization: Bearer TOKEN`, or as the password of HTTP basic authentication."
+    "The SQL gateway requires its token, which `flow sql-gateway token` prints. Send it as in "
+    f"`{CURL_EXAMPLE}`, or as the password of HTTP basic authentication."
 )
 
 

@@ -18,6 +18,8 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
+from flowyarn.client.connect import connect
+
 pytestmark = pytest.mark.integration
 
 
@@ -97,10 +99,7 @@ class Cluster:
             return json.load(answer)
 
     def cancel(self, job_id: str) -> None:
-        """Cancel a job without a token, from a new process because pytest can resemble a proxy."""
-        url = f"{self.rest}/jobs/{job_id}?mode=cancel"
-        code = f"from urllib.request import *; urlopen(Request({url!r}, b'', method='PATCH'))"
-        subprocess.run([sys.executable, "-c", code], check=True, timeout=DEADLINE_S)
+        connect({"rest.address": self.rest}).patch(f"/jobs/{job_id}?mode=cancel")
 
     def run(
         self, work: str = "time.sleep(0.01)", parallelism: int = 2, wait: str = "RUNNING"

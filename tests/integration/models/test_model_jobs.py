@@ -28,7 +28,6 @@ PROVIDERS = pytest.mark.parametrize("provider", ["python", "openai"])
 
 
 def get(cluster: StandaloneCluster, path: str) -> Any:
-    # A token is needed, because the model server makes this process look like a proxy (peer.py).
     return connect(cluster.client_options).get(path)
 
 

@@ -21,7 +21,6 @@ from processes import await_condition
 
 from flowyarn.cli.main import flow
 from flowyarn.common.configuration import Configuration
-from flowyarn.system.run_directory import web_ui_access_file
 from flowyarn_engine.entrypoint import job_manager as entry
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring import archivist
@@ -79,8 +78,8 @@ def test_history_server_shows_archived_jobs_in_web_ui(
     listed = {job["id"]: job["state"] for job in json.loads(capsys.readouterr().out)}
     assert listed == {done: "FINISHED", failed: "FAILED"}
     with chromium() as browser:
-        page = json.loads(web_ui_access_file(history_server).read_text())["page"]
-        browser.open(page)
+        assert flow(["web", "-m", f"localhost:{history_server}"]) == 0
+        browser.open(capsys.readouterr().out.strip())
         browser.click("td a", "prices")
         browser.find("h1 .badge", "FAILED")
         browser.wait(lambda: browser.all("svg .node"), "graph")

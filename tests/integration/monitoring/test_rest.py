@@ -337,7 +337,6 @@ def cluster(start_cluster_of_module: Any, tmp_path_factory: pytest.TempPathFacto
 
 @pytest.fixture(scope="module")
 def get(cluster: Any) -> Get:
-    # The cluster treats this process as a proxy if it also runs a server for another test.
     headers = {"Authorization": f"Bearer {rest_token(read_secret(cluster.directory / 'secret'))}"}
 
     def get(path: str) -> Any:

@@ -19,9 +19,9 @@ from browser import Browser, chromium
 from deadline import DEADLINE_S
 from selenium.webdriver import ActionChains, Keys
 
+from flowyarn.client.connect import connect
 from flowyarn.common.configuration import Configuration
 from flowyarn.system.clock import SystemClock
-from flowyarn.system.run_directory import web_ui_access_file
 from flowyarn.table import StreamTableEnvironment
 from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.jobmanager.control.control_plane import HEARTBEAT_TIMER, SubmitJob, TimerFired
@@ -31,6 +31,7 @@ from flowyarn_engine.jobmanager.jobmaster.metric_history import CheckpointPoint,
 from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rest.server import create_app, create_proxied_app
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc.auth import page_token
 from tests.unit.engine.checkpoint.watched import WatchedJob
 from tests.unit.engine.jobmanager.graphs import graph, vertex_id
 
@@ -65,15 +66,19 @@ class Site:
     def __init__(self, cluster: Any, logs: Path) -> None:
         self.cluster = cluster
         self.logs = logs
-        #: The URL that `flow web` prints.
-        self.url: str = json.loads(web_ui_access_file(cluster.rest_port).read_text())["page"]
+        self.url = connect(cluster.client_options).page
 
 
 @pytest.fixture(scope="module")
-def site(start_cluster_of_module: Any, tmp_path_factory: pytest.TempPathFactory) -> Site:
+def site(
+    browser: Browser, start_cluster_of_module: Any, tmp_path_factory: pytest.TempPathFactory
+) -> Site:
     logs = tmp_path_factory.mktemp("log")
     options = f"env.log.dir: {logs}\nweb.refresh-interval: 1 s\nsecurity.rest.token: hush-hush"
-    return Site(start_cluster_of_module(task_managers=2, slots=2, options=options), logs)
+    cluster = start_cluster_of_module(task_managers=2, slots=2, options=options)
+    browser.open(connect(cluster.client_options).web_address())  # the tab stores the token
+    browser.find(".tile", "TaskManagers")
+    return Site(cluster, logs)
 
 
 @pytest.fixture(scope="module")
@@ -119,6 +124,20 @@ def test_overview_shows_cluster_and_jobs(
     browser.find("tr", "prices").find_element("css selector", ".badge.bad")
     assert not browser.all("main img")
     assert browser.driver.title == "Overview · flowyarn"
+
+
+def test_token_pasted_into_an_open_tab_enables_job_actions(
+    browser: Browser, site: Site, endless: str
+) -> None:
+    browser.open(site.url)
+    browser.run("sessionStorage.clear()")
+    browser.open(f"{site.url}/#/jobs/{endless}/exceptions")
+    browser.see("flow web")
+    # Only the fragment changes, so the browser does not reload the page.
+    browser.driver.get(connect(site.cluster.client_options).web_address())
+    browser.click("a", EVIL)
+    browser.find("button", "Cancel")
+    assert all("401" in text for text in browser.complaints()), "expected only HTTP 401 errors"
 
 
 def test_job_page_draws_job_graph(browser: Browser, site: Site, endless: str) -> None:
@@ -664,9 +683,10 @@ def test_service_worker_planted_by_an_attacker_cannot_act_as_the_cluster_owner(
         browser.wait(lambda: browser.driver.title.startswith("heard"), "answer")
         assert browser.driver.title == "heard 401"
         browser.complaints()  # discard the errors from the attacker's pages
-        browser.open(f"http://c0ffee.localhost:{port}/#/configuration")
+        browser.open(f"http://c0ffee.localhost:{port}/#token={page_token('t', 'c0ffee.localhost')}")
+        browser.click("#nav a", "Configuration")
         browser.find("h1", "Configuration")
-        # On other hosts, the web UI shows only unrestricted data and refers to `flow web`.
+        # Without the token, the web UI shows only unrestricted data and refers to `flow web`.
         browser.open(f"http://127.0.0.1:{port}/#/configuration")
         browser.see("flow web")
         browser.click("#nav a", "Overview")

@@ -253,7 +253,6 @@ def test_job_with_shutdown_on_attached_exit_is_suspended_when_the_client_is_kill
 
 def cancel(cluster: Cluster, job_id: str) -> None:
     url = f"{cluster.rest}/jobs/{job_id}?mode=cancel"
-    # The cluster treats this process as a proxy if it also runs a server for another test.
     token = rest_token(read_secret(cluster.directory / "secret"))
     request = urllib.request.Request(url, b"", {"Authorization": f"Bearer {token}"}, method="PATCH")
     urllib.request.urlopen(request, timeout=DEADLINE_S).close()

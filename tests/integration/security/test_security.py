@@ -22,6 +22,7 @@ import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -244,118 +245,51 @@ def test_client_connecting_through_a_tunnel_can_only_view_the_job_overview(
         tunnel.communicate()
 
 
-#: Forwards one request after its client has hung up, and prints the response's status.
-LATE_PROXY = """
-import socket, struct, sys
-family, how, port = sys.argv[1:]
-if family == "unix":
-    listener = socket.socket(socket.AF_UNIX)
-    listener.bind("")
-    listener.listen()
-else:
-    listener = socket.create_server(("127.0.0.1", 0))
-client = socket.socket(listener.family)
-client.connect(listener.getsockname())
-accepted, _ = listener.accept()
-if how == "reset":
-    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-client.close()
-try:
-    accepted.recv(1)
-except ConnectionResetError:
-    pass
-if how in ("no client", "no sockets"):  # asyncio closes a socket as soon as it is reset
-    accepted.close()
-if how in ("no listener", "no sockets", "socat"):
-    listener.close()
-if how == "socat":  # without its `fork` option, socat stops listening after the first client
-    with open("/proc/self/comm", "w") as name:
-        name.write("socat")
-with socket.create_connection(("127.0.0.1", int(port))) as server:
-    server.sendall(b"GET /jobmanager/config HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
-    print(server.makefile().readline().split()[1])
-"""
+def _own_request(cluster: Cluster, method: str, path: str, **headers: str) -> tuple[int, str]:
+    """Send a request as the user who started the cluster, and return the status and the body."""
+    with closing(http.client.HTTPConnection(*cluster.rest, timeout=DEADLINE_S)) as connection:
+        connection.request(method, path, headers=headers)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
 
 
-@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
-    "family, mode, status",
+    ("method", "path", "token_source"),
     [
-        ("tcp", "closed", 401),
-        ("tcp", "reset", 401),
-        ("tcp", "no client", 401),
-        ("tcp", "socat", 401),
-        ("tcp", "no sockets", 200),
-        ("unix", "no listener", 401),
-        ("unix", "no client", 401),
+        ("GET", "/jobmanager/log", "flow web"),
+        ("GET", "/jobs/{}/exceptions", "flow web"),
+        ("PATCH", "/jobs/{}?mode=cancel", "flow web"),
+        ("DELETE", "/cluster", "security.rest.token"),
     ],
 )
-def test_proxied_request_needs_a_token_even_after_the_original_client_disconnects(
-    cluster: Cluster, family: str, mode: str, status: int
+def test_owner_without_a_token_is_rejected_with_instructions(
+    cluster: Cluster, method: str, path: str, token_source: str
 ) -> None:
-    command = [sys.executable, "-c", LATE_PROXY, family, mode, str(cluster.port)]
-    assert int(subprocess.run(command, capture_output=True, check=True).stdout) == status
+    status, body = _own_request(cluster, method, path.format(cluster.job_id))
+    assert status == 401
+    assert "curl -H 'Authorization: Bearer TOKEN'" in body and token_source in body
+    assert not re.search("[0-9a-f]{16}", body), "the error must not disclose a token"
 
 
-OWN_REQUEST = """
-import http.client, json, sys
-
-host, port, path, headers = json.loads(sys.argv[1])
-connection = http.client.HTTPConnection(host, port)
-connection.request("GET", path, headers=headers)
-print(connection.getresponse().status)
-"""
-
-
-def _own_status(host: str, port: int, path: str = "/jobmanager/config", **headers: str) -> int:
-    """Return the status of an owner-only request, sent without a token from a new process.
-
-    The cluster would treat the pytest process as a proxy if it also ran a server for another test.
-    """
-    command = [sys.executable, "-c", OWN_REQUEST, json.dumps([host, port, path, headers])]
-    return int(subprocess.check_output(command, timeout=DEADLINE_S))
-
-
-@pytest.mark.slow
-def test_cluster_owners_browser_is_trusted_only_at_the_host_name_printed_by_flow_web(
-    cluster: Cluster,
-) -> None:
-    """A service worker planted at localhost:8081 by another user runs in the owner's browser."""
-    for host in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):  # Java connects with the last form
-        assert _own_status(host, cluster.port, Host="localhost") == 200
+def test_flow_web_prints_a_token_that_allows_logs_but_no_submission(cluster: Cluster) -> None:
     flow = [sys.executable, "-m", "flowyarn.cli.main", "web", "-m", f"localhost:{cluster.port}"]
     page = subprocess.run(flow, capture_output=True, text=True, check=True).stdout.strip()
     match = re.fullmatch(rf"http://([0-9a-f]+\.localhost:{cluster.port})/#token=(\w+)", page)
     assert match is not None, page
-    printed, token = match.groups()
-    plain = f"localhost:{cluster.port}"
-    for host, status in ((plain, 401), (f"other.{plain}", 401), (printed, 200)):
-        headers = {"Host": host, "Sec-Fetch-Site": "same-origin"}
-        assert _own_status("127.0.0.1", cluster.port, **headers) == status
-        assert _own_status("127.0.0.1", cluster.port, Host=host, Origin=f"http://{host}") == status
-    seen = stranger.http("GET", "/jobmanager/config", {"Host": printed})
-    assert statuses(cluster.ask([seen])) == [401], "the host name alone must not grant access"
-    proof = {"Authorization": f"Bearer {token}"}
-    requests = [
-        stranger.http("GET", "/jobmanager/config", proof),  # as if sent through a tunnel
-        stranger.http("POST", "/jobs", proof, b"x"),
-    ]
-    assert statuses(cluster.ask(requests)) == [200, 401], (
-        "the web UI token must not allow job submission"
-    )
-
-
-@pytest.mark.slow(after=1)
-@pytest.mark.parametrize("path", ["exceptions", "checkpoints"])
-def test_owner_reads_failure_causes_without_a_token(cluster: Cluster, path: str) -> None:
-    assert _own_status(*cluster.rest, f"/jobs/{cluster.job_id}/{path}") == 200
+    host, bearer = match[1], f"Bearer {match[2]}"
+    job = f"/jobs/{cluster.job_id}"
+    for path in ("/jobmanager/config", f"{job}/exceptions", f"{job}/checkpoints"):
+        assert _own_request(cluster, "GET", path, Host=host)[0] == 401
+        assert _own_request(cluster, "GET", path, Authorization=bearer)[0] == 200
+    assert _own_request(cluster, "POST", "/jobs", Authorization=bearer)[0] == 401
 
 
 def test_invalid_log_names_do_not_crash_processes(cluster: Cluster) -> None:
-    """The requests are sent by the owner, who is authenticated through the kernel."""
+    bearer = f"Bearer {rest_token(read_secret(cluster.cluster.directory / 'secret'))}"
     (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
     for name in ("a" * 300, "%00", "..%2f..%2fsecret", "a%0ab"):
-        assert _own_status(*cluster.rest, f"/taskmanagers/{manager['id']}/logs/{name}") == 404
+        path = f"/taskmanagers/{manager['id']}/logs/{name}"
+        assert _own_request(cluster, "GET", path, Authorization=bearer)[0] == 404
 
 
 def test_large_request_bodies_are_not_buffered(cluster: Cluster) -> None:

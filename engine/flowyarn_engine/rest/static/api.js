@@ -10,12 +10,16 @@ export class RequestError extends Error {
   }
 }
 
-/** Move the token from `#token=...` to session storage, out of the URL and the browser history. */
+/**
+ * Move the token from `#token=...` to session storage, out of the URL and the browser history.
+ * Return whether the URL had a token.
+ */
 export function takeToken() {
   const match = /^#token=([^&]+)/.exec(location.hash);
-  if (!match) return;
+  if (!match) return false;
   sessionStorage.setItem(TOKEN_KEY, decodeURIComponent(match[1]));
   history.replaceState(null, "", `${location.pathname}${location.search}#/`);
+  return true;
 }
 
 export const setToken = (token) => sessionStorage.setItem(TOKEN_KEY, token.trim());

@@ -147,8 +147,8 @@ async function start() {
 
 addEventListener("hashchange", () => {
   if (location.hash === "#main") return;
-  takeToken();
-  showRoute();
+  if (takeToken()) start(); // the permitted actions depend on the token
+  else showRoute();
   scrollTo(0, 0);
 });
 document.addEventListener("visibilitychange", () => !document.hidden && activePage && refresh());

@@ -20,10 +20,11 @@ from flowyarn_engine.jobmanager.drivers.worker_events import WorkerEvents
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring import archive
 from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
-from flowyarn_engine.rest.access import Access, peer_user
+from flowyarn_engine.rest.access import Access
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
 from flowyarn_engine.rest.operation_handlers import OperationHandlers
+from flowyarn_engine.rest.peer import peer_user
 from flowyarn_engine.rest.server import RouteSpec, create_app, routes
 from flowyarn_engine.rpc.auth import page_token, view_token
 
@@ -43,7 +44,7 @@ def ask(
     options: Mapping[str, str] = {},
     **headers: str,
 ) -> list[int]:
-    """Send requests as a client with an unknown OS user and return the status codes.
+    """Send requests and return the status codes.
 
     No token is sent unless `headers` contains one.
     """

@@ -38,6 +38,20 @@ _ALTERNATIVES: Final = {
     ),
     r"table\.descriptors\.Avro": "use CREATE TABLE with 'format' = 'avro'",
     r"table\.descriptors\.Elasticsearch": "use CREATE TABLE with 'connector' = 'elasticsearch-7'",
+    r"table\.descriptors\.Kafka": (
+        "use CREATE TABLE t (...) WITH ('connector' = 'kafka', 'topic' = '...', "
+        "'properties.bootstrap.servers' = '...', 'format' = 'json')"
+    ),
+    r"table\.descriptors\.(FileSystem|Csv|OldCsv)": (
+        "use CREATE TABLE t (...) WITH ('connector' = 'filesystem', 'path' = '...', "
+        "'format' = 'csv')"
+    ),
+    r"table\.descriptors\.Json": (
+        "use CREATE TABLE t (...) WITH ('connector' = '...', 'format' = 'json')"
+    ),
+    r"table\.descriptors\.((Custom)?(Connector|Format)|ConnectTable)Descriptor": (
+        "use CREATE TABLE t (...) WITH ('connector' = '...', 'format' = '...')"
+    ),
     r"table\.descriptors\.HBase": "use the jdbc connector, or an HBase client in a Python function",
     r"table\.functions\.(Scalar|Table|Aggregate|TableAggregate)Function": "import it from table",
     r"table\.types\.UserDefinedType": "declare the underlying ARRAY or ROW type instead",

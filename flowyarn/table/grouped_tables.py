@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import RowType
 from flowyarn.table.expression import Expression, node_of
+from flowyarn.table.expression_arguments import as_expressions
 from flowyarn.table.expressions import col
 from flowyarn.table.functions.type_rules import INTEGERS
 from flowyarn.table.plan.row_windows import ROW_WINDOWS
 from flowyarn.table.sql.nodes import Call, Name, Node, rewritten
-from flowyarn.table.string_expressions import as_expressions
 from flowyarn.table.udf import TableAggregateFunctionWrapper
 from flowyarn.table.window import GroupWindow, OverWindow
 

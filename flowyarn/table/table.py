@@ -11,6 +11,7 @@ from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import RowType
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, Queried, named_functions
+from flowyarn.table.expression_arguments import as_expression, as_expressions
 from flowyarn.table.expressions import COLUMN_FUNCTIONS, chosen_columns, col
 from flowyarn.table.functions.aggregates import AGGREGATES
 from flowyarn.table.grouped_tables import (
@@ -41,7 +42,6 @@ from flowyarn.table.sql.nodes import (
     rewritten,
 )
 from flowyarn.table.statement_set import StatementSet
-from flowyarn.table.string_expressions import as_expression, as_expressions
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.table_schema import TableSchema
 from flowyarn.table.udf import (
@@ -202,22 +202,27 @@ class Table(Queried):
         If there are fewer names than columns, the remaining columns keep their names.
 
         Args:
-            field: The new name of the first column. If `fields` is empty, this can also be a
-                comma-separated list of names, such as `"a, b"`.
+            field: The new name of the first column.
             *fields: The new names of the following columns.
 
         Returns:
             A table with the renamed columns.
 
         Raises:
-            ProgramError: If there are more names than columns.
+            ProgramError: If there are more names than columns, or if the only argument for a table
+                with several columns contains a comma.
 
         Example:
             >>> orders = t_env.from_elements([("tea", 3)], ["a", "b"])
             >>> orders.alias("item", "price").get_schema().get_field_names()
             ['item', 'price']
         """
-        names = [field, *fields] if fields else [entry.strip() for entry in field.split(",")]
+        if "," in field and not fields and len(self._relation.names) > 1:
+            raise ProgramError(
+                f"comma-separated column names were removed, got {field!r}",
+                hint=f"use alias{tuple(map(str.strip, field.split(',')))}",
+            )
+        names = [field, *fields]
         if len(names) > len(self._relation.names):
             raise ProgramError(
                 f"the table has {len(self._relation.names)} columns, not {len(names)}"

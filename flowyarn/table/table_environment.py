@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation, Types
@@ -17,7 +17,6 @@ from flowyarn.table.binder.tables import table_relation
 from flowyarn.table.catalog import Catalog, CatalogDescriptor
 from flowyarn.table.changelog_mode import ChangelogMode
 from flowyarn.table.csv_tables import TableSink, TableSource
-from flowyarn.table.descriptors import ConnectorDescriptor, ConnectTableDescriptor
 from flowyarn.table.environment_settings import EnvironmentSettings
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.from_elements import table_of
@@ -458,27 +457,28 @@ class TableEnvironment:
         check_argument(table_source, TableSource)
         return self.from_descriptor(table_source.descriptor)
 
-    def connect(self, connector_descriptor: ConnectorDescriptor) -> ConnectTableDescriptor:
-        """Start defining a table with the legacy `descriptors` module of PyFlink 1.13.
+    def connect(self, connector_descriptor: object) -> NoReturn:
+        """Raise an error, because PyFlink has removed this method. Use CREATE TABLE instead.
 
         Args:
-            connector_descriptor: The connector to the external system.
+            connector_descriptor: Ignored.
 
-        Returns:
-            A builder that sets the format and schema and registers the table.
+        Raises:
+            ProgramError: Always.
 
         Example:
-            >>> from flowyarn.table.descriptors import FileSystem, Json, Schema
-            >>> _ = (
-            ...     t_env.connect(FileSystem().path("words.json"))
-            ...     .with_format(Json().derive_schema())
-            ...     .with_schema(Schema().field("word", "VARCHAR"))
-            ...     .create_temporary_table("words")
+            >>> _ = t_env.execute_sql(
+            ...     "CREATE TABLE words (word STRING) WITH "
+            ...     "('connector' = 'filesystem', 'path' = 'words.json', 'format' = 'json')"
             ... )
             >>> t_env.list_tables()
             ['words']
         """
-        return ConnectTableDescriptor(self, connector_descriptor)
+        raise ProgramError(
+            "TableEnvironment.connect() was removed",
+            hint="use execute_sql(\"CREATE TABLE t (word STRING) WITH ('connector' = 'filesystem', "
+            "'path' = 'words.csv', 'format' = 'csv')\")",
+        )
 
     def register_table(self, name: str, table: Table) -> None:
         """Register a table as a temporary view.
@@ -1188,7 +1188,7 @@ class StreamTableEnvironment(TableEnvironment):
         Args:
             data_stream: The stream to convert. If the stream's type is a tuple or row type, each
                 field becomes a column. Otherwise, the table has a single column.
-            *fields_or_schema: The column names, as in `"a, b"` or `col("a")`, or a single `Schema`.
+            *fields_or_schema: The columns, as in `col("a"), col("b")`, or a single `Schema`.
                 One column may be declared as the event time attribute with `col("ts").rowtime`.
 
         Returns:
@@ -1196,9 +1196,11 @@ class StreamTableEnvironment(TableEnvironment):
 
         Example:
             >>> from flowyarn.common import Types
+            >>> from flowyarn.table.expressions import col
             >>> row_type = Types.TUPLE([Types.INT(), Types.STRING()])
             >>> stream = env.from_collection([(1, "a"), (2, "b")], row_type)
-            >>> t_env.from_data_stream(stream, "id, name").get_schema().get_field_names()
+            >>> table = t_env.from_data_stream(stream, col("id"), col("name"))
+            >>> table.get_schema().get_field_names()
             ['id', 'name']
         """
         return Table(self._session, relation_of(self._session, data_stream, fields_or_schema))

@@ -10,37 +10,26 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from flowyarn.errors import ProgramError
 from flowyarn.table.expression import Expression, node_of
+from flowyarn.table.expression_arguments import as_expression, as_expressions
 from flowyarn.table.plan.row_windows import ROW_WINDOWS
 from flowyarn.table.sql.nodes import Call, Frame, FrameBound, Literal, Name, Node, SortItem
 from flowyarn.table.sql.nodes import Over as OverNode
-from flowyarn.table.string_expressions import as_expression, as_expressions
 
 __all__ = ["GroupWindow", "Over", "OverWindow", "Session", "Slide", "Tumble"]
 
 
-def _limit(value: Any) -> Node:
-    """Return the syntax node for a bound of an over window, parsing a string such as `"2.rows"`."""
-    return as_expression(value).node if isinstance(value, str) else node_of(value)
+def _limit(value: Any, example: str) -> Node:
+    """Return the syntax node for a bound of an over window. Reject a string with `example`."""
+    return node_of(as_expression(value, example) if isinstance(value, str) else value)
 
 
-def _length(value: Expression | str) -> Expression:
-    """Return a window length as an expression.
-
-    Also accepts the string syntax of PyFlink before 1.13, such as `"10.minutes"` and `"2.rows"`.
-    """
-    if not isinstance(value, str):
-        return value
-    with suppress(ProgramError):
-        length = as_expression(value)
-        if isinstance(length.node, Literal):
-            return length
-    raise ProgramError(f"{value!r} is not a valid window length", hint="lit(10).minutes")
+def _length(value: Expression) -> Expression:
+    return as_expression(value, "lit(10).minutes or row_interval(10)")
 
 
 class GroupWindow:
@@ -64,7 +53,7 @@ class _GroupWindowBuilder:
         self._lengths = list(lengths)
         self._time = time
 
-    def every(self, slide: Expression | str) -> _GroupWindowBuilder:
+    def every(self, slide: Expression) -> _GroupWindowBuilder:
         """Set the slide, which is the distance between the starts of consecutive windows."""
         return _GroupWindowBuilder(self._kind, [_length(slide), *self._lengths], self._time)
 
@@ -95,18 +84,18 @@ class Tumble:
     """Builder for tumbling windows, which have a fixed duration or row count and do not overlap."""
 
     @staticmethod
-    def over(size: Expression | str) -> _GroupWindowBuilder:
+    def over(size: Expression) -> _GroupWindowBuilder:
         """Start defining a tumbling window of the given size.
 
         Args:
             size: A time interval such as `lit(10).minutes`, or a row count such as
-                `row_interval(10)`. The strings `"10.minutes"` and `"10.rows"` are also accepted.
+                `row_interval(10)`.
 
         Returns:
             A window builder. Call `on` and `alias` to complete the window.
 
         Raises:
-            ProgramError: If `size` is a string that is not a valid window length.
+            ProgramError: If `size` is not an expression.
         """
         return _GroupWindowBuilder("TUMBLE", [_length(size)])
 
@@ -115,18 +104,18 @@ class Slide:
     """Builder for sliding windows, which have a fixed duration or row count and can overlap."""
 
     @staticmethod
-    def over(size: Expression | str) -> _GroupWindowBuilder:
+    def over(size: Expression) -> _GroupWindowBuilder:
         """Start defining a sliding window of the given size.
 
         Args:
             size: A time interval such as `lit(10).minutes`, or a row count such as
-                `row_interval(10)`. The strings `"10.minutes"` and `"10.rows"` are also accepted.
+                `row_interval(10)`.
 
         Returns:
             A window builder. Call `every`, `on` and `alias` to complete the window.
 
         Raises:
-            ProgramError: If `size` is a string that is not a valid window length.
+            ProgramError: If `size` is not an expression.
         """
         return _GroupWindowBuilder("HOP", [_length(size)])
 
@@ -135,18 +124,17 @@ class Session:
     """Builder for session windows, which close after a period of inactivity."""
 
     @staticmethod
-    def with_gap(gap: Expression | str) -> _GroupWindowBuilder:
+    def with_gap(gap: Expression) -> _GroupWindowBuilder:
         """Start defining a session window with the given gap.
 
         Args:
-            gap: The period of inactivity that closes a session, such as `lit(10).minutes` or the
-                string `"10.minutes"`.
+            gap: The period of inactivity that closes a session, such as `lit(10).minutes`.
 
         Returns:
             A window builder. Call `on` and `alias` to complete the window.
 
         Raises:
-            ProgramError: If `gap` is a string that is not a valid window length.
+            ProgramError: If `gap` is not an expression.
         """
         return _GroupWindowBuilder("SESSION", [_length(gap)])
 
@@ -205,7 +193,7 @@ class OverWindowPartitionedOrdered:
 
     def preceding(self, preceding: Any) -> OverWindowPartitionedOrdered:
         """Set the start of the window as a row count or a time interval before the current row."""
-        node = _limit(preceding)
+        node = _limit(preceding, "lit(10).minutes, row_interval(10) or UNBOUNDED_RANGE")
         now = FrameBound(node_of(0))
         if isinstance(node, Name) and node.parts[0] in _UNBOUNDED:
             frame = Frame(_UNBOUNDED[node.parts[0]], FrameBound(None), now)
@@ -216,7 +204,7 @@ class OverWindowPartitionedOrdered:
 
     def following(self, following: Any) -> OverWindowPartitionedOrdered:
         """Set the end of the window, which must be CURRENT_ROW or CURRENT_RANGE."""
-        node = _limit(following)
+        node = _limit(following, "CURRENT_ROW or CURRENT_RANGE")
         if not isinstance(node, Name) or node.parts[0] not in ("$current_row", "$current_range"):
             raise ProgramError("an over window must end at CURRENT_ROW or CURRENT_RANGE")
         return self

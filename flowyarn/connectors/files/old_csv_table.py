@@ -1,4 +1,4 @@
-"""The `old-csv` connector, which backs `CsvTableSource`, `CsvTableSink` and `OldCsv`.
+"""The `old-csv` connector, which backs `CsvTableSource` and `CsvTableSink`.
 
 It differs from the `filesystem` connector with the `csv` format. Quoting is off unless a quote
 character is set. A line may have more columns than the table declares. With a parallelism of 1, the

@@ -19,7 +19,7 @@ from flowyarn.table.binder.builder import project
 from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.connector_options import all_options, check_options, warn_no_effect
 from flowyarn.table.connectors import compact
-from flowyarn.table.connectors.old_options import upgrade_options
+from flowyarn.table.connectors.old_csv_options import translate_old_csv_options
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.functions.analytic import function_names
 from flowyarn.table.functions.string_patterns import like
@@ -222,7 +222,14 @@ class StatementExecutor:
         if node.query is not None and not columns:
             fields = self._relation(node.query).fields
             columns = tuple([Column(column.name, column.data_type) for column in fields])
-        options = upgrade_options(options)
+        options = translate_old_csv_options(options)
+        if "connector.type" in options:
+            raise self._text.error(
+                "the option 'connector.type' was removed",
+                node.position,
+                f"use WITH ('connector' = {options['connector.type']!r}, ...) and the options in "
+                "docs/reference/connector-options.md, such as 'format' instead of 'format.type'",
+            )
         connector = options.pop("connector", default_connector)
         if connector is None:
             raise self._text.error(

@@ -26,6 +26,7 @@ from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, named_functions, with_users_operators
 from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.functions.type_inference import without_names
+from flowyarn.table.method_calls import with_method_calls
 from flowyarn.table.optimizer import Optimizer
 from flowyarn.table.optimizer.explain import PlanText, plan_warnings
 from flowyarn.table.plan.ordering import Rank
@@ -38,7 +39,6 @@ from flowyarn.table.sql.balanced_trees import too_deep
 from flowyarn.table.sql.nodes import Query
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.sql.unparse import quoted
-from flowyarn.table.string_expressions import with_method_calls
 from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.table_result import TableResult

@@ -14,6 +14,7 @@ from flowyarn.table.binder.builder import project
 from flowyarn.table.binder.expression_binder import adapted
 from flowyarn.table.binder.tables import with_schema
 from flowyarn.table.changelog_mode import ChangelogMode
+from flowyarn.table.expression_arguments import as_expressions
 from flowyarn.table.functions.type_inference import data_type_of
 from flowyarn.table.functions.type_rules import NUMBERS
 from flowyarn.table.plan.expressions import Expression
@@ -26,7 +27,6 @@ from flowyarn.table.session.sink_planning import SinkInput, sink_rows, upsert_in
 from flowyarn.table.session.stream_fields import TIMESTAMP, stream_columns
 from flowyarn.table.sql.nodes import Call, Column, Name, Watermark
 from flowyarn.table.sql.tokens import SqlText
-from flowyarn.table.string_expressions import as_expressions
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation import Translation
 

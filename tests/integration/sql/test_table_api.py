@@ -563,8 +563,9 @@ def test_pyflink_1_13_batch_program_runs(capfd: pytest.CaptureFixture[str]) -> N
     tables = BatchTableEnvironment.create(data_sets, TableConfig())
     tables.sql_update("CREATE TABLE sink (word STRING, total BIGINT) WITH ('connector' = 'print')")
     words = tables.from_elements([("a", 1), ("b", 2), ("a", 3), ("==", 4)], ["word", "n"])
-    words.where("word === 'a'").group_by("word").select("word, n.sum as m").insert_into("sink")
-    words.alias("w, m").filter("w == '=='").insert_into("sink")
+    groups = words.where(words.word == "a").group_by(words.word)
+    groups.select(words.word, words.n.sum).insert_into("sink")
+    words.alias("w", "m").filter(col("w") == "==").insert_into("sink")
     tables.execute("sums")
     assert sorted(capfd.readouterr().out.split("\n")) == ["", "+I[==, 4]", "+I[a, 4]"]
 

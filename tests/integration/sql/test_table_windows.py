@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from flowyarn.common.types import Row
-from flowyarn.errors import ProgramError, SqlError
+from flowyarn.errors import SqlError
 from flowyarn.table import AggregateFunction, EnvironmentSettings, Table, TableEnvironment
 from flowyarn.table.expressions import col, lit, row_interval
 from flowyarn.table.udf import udaf
@@ -91,19 +91,6 @@ def test_batch_windows_accept_any_time_column(tmp_path: Path, parallelism: int) 
     assert sums(Session.with_gap(lit(1).seconds).on(table.t)) == [(1, 15), (1, 16)]
     sliding = Slide.over(lit(2).seconds).every(lit(1).seconds).on(table.t)
     assert sums(sliding) == [(1, total) for total in (1, 3, 6, 8, 12, 16, 16)]
-
-
-def test_window_sizes_accept_legacy_string_syntax() -> None:
-    pairs = (
-        (Tumble.over("10.minutes"), Tumble.over(lit(10).minutes)),
-        (Slide.over("3.rows").every("1.rows"), Slide.over(row_interval(3)).every(row_interval(1))),
-        (Session.with_gap("2.hours"), Session.with_gap(lit(2).hours)),
-    )
-    for old, new in pairs:
-        assert old.on("t").alias("w").call == new.on(col("t")).alias("w").call
-    for wrong in ("ten.minutes", "10.alias", "10 minutes"):
-        with pytest.raises(ProgramError, match="is not a valid window length"):
-            Tumble.over(wrong)
 
 
 def test_window_rowtime_can_be_selected_with_pandas_aggregate(tmp_path: Path) -> None:

@@ -192,7 +192,7 @@ def test_stream_table_conversion_preserves_types_and_field_names():
     tables.create_temporary_view("pairs", pairs)
     rows = tables.to_data_stream(tables.from_path("pairs"))
     assert rows.get_type() == Types.ROW_NAMED(["f0", "f1"], [Types.INT(), Types.STRING()])
-    named = tables.to_data_stream(tables.from_data_stream(pairs, "n, letter"))
+    named = tables.to_data_stream(tables.from_data_stream(pairs, col("n"), col("letter")))
     assert named.get_type().get_field_names() == ["n", "letter"]
     tuple_type = Types.TUPLE([Types.INT(), Types.STRING()])
     assert (
@@ -276,49 +276,17 @@ def test_udf_named_plus_overrides_the_plus_operator_in_the_table_api_but_not_in_
     tables.create_temporary_system_function("plus", udf(lambda a, b: a + b - 1, result_type="INT"))
     table = tables.sql_query("SELECT a, a + b AS c FROM (VALUES (1, 2)) AS t(a, b)")
     assert list(table.execute().collect()) == [Row(1, 3)]  # SQL operators are not overridden
-    selected = table.select(table.c, (1 + table.a) * (table.a + 5), -table.c, "a + 7")
+    selected = table.select(table.c, (1 + table.a) * (table.a + 5), -table.c, table.a + 7)
     assert list(selected.execute().collect()) == [Row(3, 5, -3, 7)]
 
 
-@pytest.mark.parametrize(
-    ("options", "expected"),
-    [
-        (
-            "'connector.type' = 'filesystem', 'connector.path' = '/data', 'format.type' = 'csv', "
-            "'format.ignore-first-line' = 'false', 'format.field-delimiter' = ';', "
-            "'format.property-version' = '1', 'update-mode' = 'append'",
-            {
-                "connector": "old-csv",
-                "path": "/data",
-                "field-delimiter": ";",
-            },
-        ),
-        (
-            "'connector.type' = 'kafka', 'connector.version' = 'universal', "
-            "'connector.topic' = 't', "
-            "'connector.properties.bootstrap.servers' = 'broker:9092', "
-            "'connector.startup-mode' = 'earliest-offset', 'format.type' = 'json'",
-            {
-                "connector": "kafka",
-                "topic": "t",
-                "properties.bootstrap.servers": "broker:9092",
-                "scan.startup.mode": "earliest-offset",
-                "format": "json",
-                "json.timestamp-format.standard": "ISO-8601",
-            },
-        ),
-        (
-            "'connector.type' = 'kafka', 'connector.topic' = 't', 'format.type' = 'csv', "
-            "'connector.properties.0.key' = 'bootstrap.servers', "
-            "'connector.properties.0.value' = 'broker:9092'",
-            {
-                "properties.bootstrap.servers": "broker:9092",
-                "properties.auto.offset.reset": "latest",
-            },
-        ),
-    ],
-)
-def test_legacy_flink_1_10_connector_options_are_translated(options, expected):
+def test_legacy_csv_options_select_the_old_csv_connector():
+    options = (
+        "'connector.type' = 'filesystem', 'connector.path' = '/data', 'format.type' = 'csv', "
+        "'format.ignore-first-line' = 'false', 'format.field-delimiter' = ';', "
+        "'format.property-version' = '1', 'update-mode' = 'append'"
+    )
+    expected = {"connector": "old-csv", "path": "/data", "field-delimiter": ";"}
     tables = StreamTableEnvironment.create()
     tables.execute_sql(f"CREATE TABLE t (a INT) WITH ({options})")
     (row,) = tables.execute_sql("SHOW CREATE TABLE t").collect()
@@ -332,8 +300,8 @@ def test_legacy_flink_1_10_connector_options_are_translated(options, expected):
 
 def test_table_api_plus_concatenates_strings():
     table = StreamTableEnvironment.create().from_elements([("a", 1)], ["s", "n"])
-    selected = table.select(col("s") + col("n") + "b", 2 + col("n"), "s + n + 'c'")
-    assert [tuple(row) for row in selected.execute().collect()] == [("a1b", 3, "a1c")]
+    selected = table.select(col("s") + col("n") + "b", 2 + col("n"))
+    assert [tuple(row) for row in selected.execute().collect()] == [("a1b", 3)]
     assert str(col("s") + 1) == "(`s` + 1)"
 
 

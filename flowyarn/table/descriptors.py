@@ -1,17 +1,75 @@
-"""Descriptors for table schemas and time attributes."""
+"""The descriptors that remain in `pyflink.table.descriptors` of PyFlink 1.20.
+
+As in PyFlink, they only collect properties. To define a table, use CREATE TABLE or a
+`TableDescriptor` with `flowyarn.table.Schema`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Self
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self
 
+from flowyarn.common.config_options import format_value
 from flowyarn.errors import ProgramError
-from flowyarn.records.data_types import LENGTH_MAX, DataType
-from flowyarn.table.descriptors.options import Descriptor
-from flowyarn.table.string_expressions import as_old_type
+from flowyarn.missing_modules import no_attribute
+from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes
+from flowyarn.table.sql.statements import StatementParser
+from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.table_schema import TableSchema
 from flowyarn.util.java_names import no_jvm
+
+__all__ = ["Descriptor", "Rowtime", "Schema"]
+
+if not TYPE_CHECKING:
+    __getattr__ = partial(no_attribute, __name__)
+
+#: Legacy type names and their SQL types.
+_TYPES: Final = {
+    "BYTE": DataTypes.TINYINT(),
+    "SHORT": DataTypes.SMALLINT(),
+    "LONG": DataTypes.BIGINT(),
+    "DECIMAL": DataTypes.DECIMAL(38, 18),
+    "SQL_DATE": DataTypes.DATE(),
+    "SQL_TIME": DataTypes.TIME(),
+    "SQL_TIMESTAMP": DataTypes.TIMESTAMP(3),
+}
+
+
+class _TypeParser(StatementParser):
+    """A parser of SQL types that also accepts the legacy names, as in `ROW<n LONG>`."""
+
+    def whole_type(self) -> DataType:
+        data_type = self.data_type()
+        if not self.ended:
+            self.fail("the end of the type")
+        return data_type
+
+    def _base_type(self) -> DataType:
+        if self.ahead().keyword != "(" and (name := self.take_one(_TYPES)):
+            return _TYPES[name]
+        return super()._base_type()
+
+
+class Descriptor:
+    """Base class for builders that collect options.
+
+    Args:
+        group: The prefix of the option keys.
+    """
+
+    def __init__(self, group: str) -> None:
+        self._group = group
+        self._options: dict[str, str] = {}
+
+    def _set(self, key: str, value: Any) -> Self:
+        self._options[f"{self._group}.{key}"] = format_value(value)
+        return self
+
+    def to_properties(self) -> dict[str, str]:
+        """Return the options, keyed by their Flink 1.10 names."""
+        return dict(self._options)
 
 
 class Rowtime(Descriptor):
@@ -25,7 +83,7 @@ class Rowtime(Descriptor):
         return self._set("timestamps.type", "from-field")._set("timestamps.from", field_name)
 
     def timestamps_from_source(self) -> Self:
-        """Use the Kafka message timestamp, in the session time zone, as event time."""
+        """Use the source's record timestamps as event time."""
         return self._set("timestamps.type", "from-source")
 
     def timestamps_from_extractor(self, extractor: str) -> Self:
@@ -41,11 +99,7 @@ class Rowtime(Descriptor):
         return self._set("watermarks.type", "periodic-bounded")._set("watermarks.delay", delay)
 
     def watermarks_from_source(self) -> Self:
-        """Use the connector's watermarks.
-
-        The table cannot be read if its connector does not generate watermarks, as is the case for
-        `FileSystem` and `Kafka`.
-        """
+        """Use the source's watermarks."""
         return self._set("watermarks.type", "from-source")
 
     def watermarks_from_strategy(self, strategy: str) -> Self:
@@ -98,7 +152,9 @@ class Schema(Descriptor):
         """Add a column."""
         if any(column.name == field_name for column in self.columns):
             raise ProgramError(f"duplicate column name {field_name!r}")
-        self.columns.append(DescribedColumn(field_name, as_old_type(field_type), {}))
+        if isinstance(field_type, str):
+            field_type = _TypeParser(SqlText(field_type)).whole_type()
+        self.columns.append(DescribedColumn(field_name, field_type, {}))
         return self
 
     def fields(self, fields: Mapping[str, DataType | str]) -> Self:

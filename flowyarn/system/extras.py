@@ -12,17 +12,17 @@ from typing import Final
 #: The requirements of each extra. A test compares them with pyproject.toml.
 EXTRAS: Final = {
     "avro": ("fastavro[snappy,zstandard]>=1.12",),
-    "cdc": ("psycopg[binary]>=3.2", "pymysql>=1.1.1"),
+    "cdc": ("psycopg[binary]>=3.2", "pymysql>=1.1.1,<1.3"),
     "debug": ("debugpy>=1.8.23",),
     "delta": ("deltalake>=1.7,<2",),
     "iceberg": ("pyiceberg[pyiceberg-core,sql-sqlite]>=0.12,<0.13",),
-    "jdbc": ("psycopg[binary]>=3.2", "pymysql>=1.1.1", "sqlalchemy>=2.0.30"),
-    "kafka": ("confluent-kafka>=2.16", "kafka-python>=3.0.13,<3.1"),
+    "jdbc": ("psycopg[binary]>=3.2", "pymysql>=1.1.1,<1.3", "sqlalchemy>=2.0.30"),
+    "kafka": ("confluent-kafka>=2.16,<2.17", "kafka-python>=3.0.13,<3.1"),
     "kubernetes": ("kubernetes>=31",),
     "openai": ("openai>=3",),
     "pandas": ("pandas>=2.2",),
     "redis": ("redis>=6",),
-    "schema-registry": ("confluent-kafka[protobuf,schemaregistry]>=2.16", "fastavro>=1.9"),
+    "schema-registry": ("confluent-kafka[protobuf,schemaregistry]>=2.16,<2.17", "fastavro>=1.9"),
     "zookeeper": ("kazoo>=2.10",),
 }
 

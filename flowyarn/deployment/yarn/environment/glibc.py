@@ -3,6 +3,8 @@
 YARN does not report a node's glibc version, so a shell script in the environment chooses a glibc
 each time Python starts. The script selects the shipped glibc with arguments to the dynamic loader.
 Unlike LD_LIBRARY_PATH, these arguments do not affect the node's programs that a job starts.
+
+The loader's name is specific to x86-64. `shipping.upload_environment` rejects other architectures.
 """
 
 from __future__ import annotations

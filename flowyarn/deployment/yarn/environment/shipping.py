@@ -98,7 +98,7 @@ def upload_environment(store: ArchiveStore, report: Report) -> ShippedEnvironmen
     if platform.machine() != "x86_64":
         raise ProgramError(
             f"YARN deployment is not supported on {platform.machine()}",
-            detail="skein's ApplicationMaster runs on x86-64 only",
+            detail="skein's ApplicationMaster and the shipped glibc run on x86-64 only",
             hint="submit from an x86-64 machine, or use an environment that was published there "
             "(`flow publish-env`)",
         )

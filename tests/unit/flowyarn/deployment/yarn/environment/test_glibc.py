@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -12,8 +13,12 @@ import venv
 from pathlib import Path
 
 import pytest
+from fsspec.implementations.local import LocalFileSystem
 
+from flowyarn.common.configuration import Configuration
 from flowyarn.deployment.yarn.environment.glibc import LAUNCHER, glibc_files, glibc_members
+from flowyarn.deployment.yarn.environment.shipping import ship_environment
+from flowyarn.errors import ProgramError
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 
@@ -69,6 +74,15 @@ def test_python_and_its_children_use_the_shipped_glibc_only_on_an_older_node(
     libc, node_program = json.loads(result.stdout)
     assert libc.endswith("/env/glibc/libc.so.6") == is_shipped
     assert "glibc" not in node_program and "LAUNCHER" not in node_program
+
+
+def test_glibc_of_another_architecture_is_rejected_before_any_upload(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(platform, "machine", lambda: "aarch64")
+    with pytest.raises(ProgramError, match="(?s)not supported on aarch64.*glibc.*x86-64 only"):
+        ship_environment(LocalFileSystem(), tmp_path.as_uri(), Configuration(), print)
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_shipped_glibc_does_not_load_the_character_set_modules_of_the_node(container: Path) -> None:

@@ -153,9 +153,8 @@ VECTORIZATION: ConfigOption[bool] = _option(
     "python.vectorization.enabled", _BOOLEAN, True,
     description="Whether to run simple `map`, `filter` and `reduce` functions on whole columns of "
     "a batch instead of once per record. This applies to functions without side effects, such as "
-    "`lambda r: (r[0], r[1] * 1.8 + 32)`, if their input is in columnar format. The option also "
-    "lets user functions call compiled equivalents of `json.loads` and `json.dumps`. The results "
-    "are the same either way.",
+    "`lambda r: (r[0], r[1] * 1.8 + 32)`, if their input is in columnar format. The results are "
+    "the same either way.",
 )
 
 # ------------------------------------------------------------------------------- Restart strategies

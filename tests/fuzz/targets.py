@@ -24,5 +24,4 @@ TARGETS: Final = {
     "avro": Target("avro", "tests.fuzz.avro_formats:check_random_case"),
     "json": Target("json_columns", "tests.fuzz.json_formats:check_rows"),
     "json-changelog": Target("json_columns", "tests.fuzz.json_formats:check_changelog"),
-    "stdlib-json": Target("stdlib_json", "tests.fuzz.stdlib_json:check_calls"),
 }

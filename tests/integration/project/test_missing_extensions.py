@@ -56,10 +56,10 @@ def test_every_extension_has_a_stub_by_which_its_absence_is_detected() -> None:
 
 @pytest.mark.skipif(extension("kernel") is None, reason="needs the compiled extensions")
 def test_program_reports_a_single_missing_extension_once(tmp_path: Path) -> None:
-    process = run_without("stdlib_json", tmp_path, "job.py")
+    process = run_without("pickler", tmp_path, "job.py")
     assert process.stdout == "[1]\n[1]\n"
     [warning] = process.stderr.splitlines()
-    assert warning.startswith("warning: flowyarn cannot load its C extensions (stdlib_json), so")
+    assert warning.startswith("warning: flowyarn cannot load its C extensions (pickler), so")
 
 
 def test_disabled_extensions_are_not_reported(tmp_path: Path) -> None:

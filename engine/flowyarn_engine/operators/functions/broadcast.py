@@ -154,11 +154,10 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         function = self.spec.function
         if input_index:
             self.row_context = self._broadcast_context
-            call = self.fast_json(function.process_broadcast_element)
-            self.process_rows(batch, self._without_key(call), 1)
+            self.process_rows(batch, self._without_key(function.process_broadcast_element), 1)
         else:
             self.row_context = self._stream_context
-            self.process_rows(batch, self.fast_json(function.process_element), 0)
+            self.process_rows(batch, function.process_element, 0)
 
     def _without_key(self, call: Call) -> Call:
         """Wrap `call` so that it runs without a current key."""

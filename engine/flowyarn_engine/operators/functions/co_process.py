@@ -25,7 +25,7 @@ class CoMapOperator(RowProcessOperator[CoMapSpec]):
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
-        map1, map2 = map(self.fast_json, (self.spec.function.map1, self.spec.function.map2))
+        map1, map2 = self.spec.function.map1, self.spec.function.map2
 
         def first(value: Any, _: Any) -> Any:
             result = map1(value)
@@ -66,8 +66,7 @@ class CoFlatMapOperator(RowProcessOperator[CoFlatMapSpec]):
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
-        function = self.spec.function
-        flat_map1, flat_map2 = map(self.fast_json, (function.flat_map1, function.flat_map2))
+        flat_map1, flat_map2 = self.spec.function.flat_map1, self.spec.function.flat_map2
 
         def first(value: Any, _: Any) -> Any:
             return flat_map1(value)
@@ -92,6 +91,5 @@ class CoProcessOperator(RowProcessOperator[CoProcessSpec]):
         """Call `process_element1` or `process_element2` for every record, depending on its
         input.
         """
-        function = self.spec.function
-        calls = self.fast_json(function.process_element1), self.fast_json(function.process_element2)
+        calls = self.spec.function.process_element1, self.spec.function.process_element2
         self.process_rows(batch, calls if input_index == BOTH else calls[input_index], input_index)

@@ -37,7 +37,6 @@ from flowyarn.datastream.transformations import FieldKey, FieldSelector, key_fie
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.values import defensive_copies, defensive_copy, no_copy
 from flowyarn_engine.functions.callables import is_ours
-from flowyarn_engine.functions.json_calls import FastJson
 from flowyarn_engine.keys.groups import key_group_range
 from flowyarn_engine.keys.validation import PLAIN_KEYS, any_mutable, normalize_record_key
 from flowyarn_engine.operators.operator import (
@@ -169,7 +168,6 @@ class FunctionOperator(Operator[S]):
             non-keyed input.
         copy_value: Copies a function's result, if necessary, to protect it from later mutation. See
             the `results` module.
-        fast_json: Returns an equivalent of a user function with faster calls of `json`.
         by_key: Whether records arrive grouped by key, so that a key's state can be discarded after
             its last record.
         state_before: A copy of the current key's state from before the current record was
@@ -204,7 +202,6 @@ class FunctionOperator(Operator[S]):
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
-        self.fast_json = FastJson(context.configuration)
         self.only_reads = reuses_objects(context) or context.blob.facts.only_reads
         self.copy_value: Callable[[Any], Any] = no_copy if self.only_reads else defensive_copy
         self.operator_state.keep = self.copy_value

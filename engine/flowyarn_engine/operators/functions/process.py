@@ -19,7 +19,7 @@ class ProcessOperator(RowProcessOperator[ProcessSpec]):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Call the function with every record."""
-        self.process_rows(batch, self.fast_json(self.spec.function.process_element))
+        self.process_rows(batch, self.spec.function.process_element)
 
 
 @implements(KeyedProcessSpec)
@@ -47,4 +47,4 @@ class KeyedProcessOperator(RowProcessOperator[KeyedProcessSpec]):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Call the function for every record, with the current key set to the record's key."""
-        self.process_rows(batch, self.fast_json(self.spec.function.process_element))
+        self.process_rows(batch, self.spec.function.process_element)

@@ -107,7 +107,7 @@ class RowProcessOperator(FunctionOperator[S]):
             self.by_key and self.has_timers() and configuration.get(options.INTERLEAVE_TIMERS)
         ) and not any(map(is_ours, context.blob.spec.functions))
         for function in self.context.blob.spec.functions:
-            self.on_timer = self.fast_json(getattr(function, "on_timer", None))
+            self.on_timer = getattr(function, "on_timer", None)
 
     def sees_order(self) -> bool:
         """Return True, because a process function can observe the order of records."""

@@ -52,7 +52,7 @@ class _RowFunctionOperator(FunctionOperator[S]):
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
         function = self.spec.function  # type: ignore[attr-defined]
-        self.function = self.fast_json(method_of(function, self.spec.method))  # type: ignore[attr-defined]
+        self.function = method_of(function, self.spec.method)  # type: ignore[attr-defined]
         self._sets_key = self.keyed and may_use_state(function)
         #: Whether to call the key selector only so that its errors are reported. At parallelism 1,
         #: there is no `key_by` exchange that would call it.

@@ -119,14 +119,14 @@ class LegacySinkOperator(FunctionOperator[LegacySinkSpec]):
         self._sink_context = _SinkContext(context)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        function = self.fast_json(self.spec.function)
+        function = self.spec.function
         context = self._sink_context
         with self.context.user_code():
             if not isinstance(function, SinkFunction):
                 for value in batch.rows():
                     function(value)
                 return
-            invoke = self.fast_json(function.invoke)
+            invoke = function.invoke
             times = batch.timestamps
             if times is None:
                 context.time = None

@@ -20,7 +20,6 @@ from typing import Any, Final
 from flowyarn.records.failed_call import record_of
 from flowyarn.records.literals import has_text, is_text, plain
 from flowyarn_engine.functions.callables import Place, callables_in, place_of_code
-from flowyarn_engine.functions.json_calls import original_code
 from flowyarn_engine.operators.operator import Operator, TaskInfo
 from flowyarn_engine.state.backends import KeyedStateBackend
 from flowyarn_engine.state.key_state import state_of_key
@@ -163,7 +162,7 @@ class _Call:
         changed = _assigned(code) & set(names)
         positional = [values.get(name) for name in names]
         owner = positional[0] if positional else None
-        place = place_of_code(original_code(code), owner, *self._roots)
+        place = place_of_code(code, owner, *self._roots)
         # The caller can exclude objects that contain secrets. A replay creates them in `open`.
         caller = ours.tb_frame.f_locals.get("self") if ours else None
         excluded = set(map(id, getattr(caller, "uncaptured_objects", ())))

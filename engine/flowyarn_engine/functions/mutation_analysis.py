@@ -44,7 +44,10 @@ _VIEWS: Final = {"items", "keys", "values"}
 
 #: More functions that neither mutate nor retain their arguments. They are listed by module and name
 #: to avoid importing the modules.
-_READING_NAMES: Final = {("json", "loads"), ("json", "dumps")}
+_READING_NAMES: Final = {
+    *(("json", "loads"), ("json", "dumps")),
+    *(("msgspec._core", "json_decode"), ("msgspec._core", "json_encode")),
+}
 
 _TIMES: Final = ("event", "processing")
 
@@ -188,7 +191,7 @@ def _is_read_only_code(code: CodeType, function: Any, cache: dict[CodeType, bool
             continue
         if holder is not None:
             part = _static_attribute(holder, argument) if name in _ATTRIBUTE_OPCODES else print
-            holder = part if isinstance(part, _STATES) else None
+            holder = part if isinstance(part, _STATES) or type(part) is ModuleType else None
             if holder is None and not _is_harmless(part, cache):
                 return False
         elif name == "LOAD_GLOBAL":
@@ -263,5 +266,5 @@ def _is_harmless(value: Any, cache: dict[CodeType, bool]) -> bool:
             return value.__name__ not in _VIEWS
         return name in _READING_NAMES or _reads(value, cache)
     if isinstance(value, BuiltinFunctionType):
-        return name[0] == "math"
+        return name[0] == "math" or name in _READING_NAMES
     return value is not None and all_immutable((value,))

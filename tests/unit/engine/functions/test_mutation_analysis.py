@@ -9,6 +9,7 @@ import operator
 from collections.abc import Iterator
 from typing import Any
 
+import msgspec
 import pytest
 
 from flowyarn.common import Row
@@ -61,6 +62,8 @@ class Sorting(ProcessFunction):
         lambda event: event.get("user"),
         lambda row: Row(row.id, math.sqrt(row.temp)),
         lambda line: json.loads(line),
+        lambda line: msgspec.json.decode(line),
+        lambda event: str(msgspec.json.encode(event), "utf-8"),
         lambda row: row.temp > LIMIT,
         lambda row: row.title(),
         lambda row: max(item.temp for item in row if item.temp is not None),
@@ -214,6 +217,9 @@ def closure(captured: list[Any]) -> Any:
         lambda row: unknown(row),  # type: ignore[name-defined]  # noqa: F821
         lambda row: json.unknown(row),  # type: ignore[attr-defined]
         lambda row: json.load(row),
+        lambda row: msgspec.json,
+        lambda row: msgspec.json.encode(row, enc_hook=KEPT.append),
+        lambda row: msgspec.structs.force_setattr(row, "id", 1),
         closure([]),
         KEPT.append,
         Keeping(),

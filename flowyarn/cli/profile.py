@@ -94,6 +94,8 @@ def profile(
         except OSError as error:
             raise FlowyarnError(f"cannot write {output}: {error.strerror}") from error
         click.echo(f"{'Flame graph' if picture else 'Stacks'} stored in {output}.")
+    if not as_json and (advice := flame_graph.json_advice(result["profile"])):
+        click.echo(f"\n{advice}")
 
 
 def _check(output: str, as_json: bool) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from html import escape
+from itertools import pairwise
 from typing import Any, Final
 
 from flowyarn.system.text import printable
@@ -20,6 +21,8 @@ _ROW: Final = 18
 _SHARE_MIN: Final = 0.0005
 #: The maximum number of functions in the table.
 _FUNCTIONS_MAX: Final = 20
+#: msgspec is recommended if calls of `json` take at least this fraction of the total time.
+_JSON_SHARE_MIN: Final = 0.1
 
 #: The SVG document of a flame graph. The width of each call is a percentage of the inner `svg`
 #: element that contains all calls. The click handler can therefore zoom in on a call by moving and
@@ -126,6 +129,28 @@ def table(profile: Profile) -> str:
             share, waits = spent_ms / profile["time"], max(0.0, 1 - cpu_ms / spent_ms)
             rows.append(f"{share:6.1%} {waits:6.0%}  {hottest_line}")
     return "\n".join(rows[: _FUNCTIONS_MAX + 1])
+
+
+def json_advice(profile: Profile) -> str | None:
+    """Return a recommendation of msgspec, or None if user code spends little time in `json`."""
+    json_ms = sum(spent_ms for stack, spent_ms, _ in _stacks(profile, ()) if _is_in_json(stack))
+    if not json_ms or (share := json_ms / profile["time"]) < _JSON_SHARE_MIN:
+        return None
+    return (
+        f"Your functions spend {share:.0%} of the sampled time in Python's json module.\n"
+        "msgspec.json.decode and msgspec.json.encode are faster. For the differences, see\n"
+        '"JSON in Python functions" in the performance tuning guide.'
+    )
+
+
+def _is_in_json(stack: tuple[Profile, ...]) -> bool:
+    """Return whether the innermost user function is calling `json` directly.
+
+    The user cannot replace the calls that a library or flowyarn makes.
+    """
+    callees = [callee for caller, callee in pairwise(stack) if caller.get("owner") == "user"]
+    is_in_user_code = stack[-1].get("owner") == "user"
+    return bool(callees) and not is_in_user_code and callees[-1]["file"].startswith("json/")
 
 
 def _stacks(

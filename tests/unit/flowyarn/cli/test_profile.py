@@ -63,3 +63,27 @@ def test_invalid_options_are_rejected_before_any_request(profiled, capsys, optio
     assert flow(["profile", JOB, *options, "-m", profiled.address]) == 2
     assert error in capsys.readouterr().err
     assert profiled.requests == []
+
+
+@pytest.mark.parametrize(
+    ("caller", "file", "json_ms", "is_recommended"),
+    [
+        ("user", "json/__init__.py", 100, True),
+        ("user", "json/__init__.py", 99, False),
+        ("user", "jsonschema/validators.py", 900, False),
+        ("library", "json/__init__.py", 900, False),
+        ("flowyarn", "json/__init__.py", 900, False),
+    ],
+)
+def test_profile_recommends_msgspec_for_json_calls_that_the_user_can_replace(
+    profiled, monkeypatch, capsys, caller, file, json_ms, is_recommended
+):
+    def call(owner, file, ms, *children):
+        return dict(name="f", owner=owner, file=file, time=ms, cpu=ms, children=children)
+
+    loads = call("library", file, json_ms, call("library", "json/decoder.py", json_ms - 10))
+    function = call("user", "job.py", 1000, call(caller, "helper.py", 1000, loads))
+    monkeypatch.setitem(PROFILE, "children", [function])
+    assert flow(["profile", JOB, "-m", profiled.address]) == 0
+    output = capsys.readouterr().out
+    assert ("msgspec" in output) == ("10% of the sampled time" in output) == is_recommended

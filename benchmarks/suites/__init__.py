@@ -43,7 +43,6 @@ SUITES = {
     "yarn": Suite("yarn", "Time until a job runs on YARN"),
     "regression": Suite("regression", "CPU time of DataStream jobs relative to --baseline", 5),
     "models": Suite("models", "CPU time and latency of models, relative to their libraries"),
-    "overhead": Suite("overhead", "CPU time of jobs relative to plain Python loops", 5),
     "scale": Suite("scale", "CPU time of the JobManager with up to 10,000 subtasks", 1),
     "large-state": Suite("large_state", "Recovery and rescaling with 10 GB of state", 1),
     "mirror": Suite("mirror", "CPU time of reading an Iceberg table after 1,440 commits", 21),

@@ -10,6 +10,8 @@ import pytest
 
 from benchmarks import ROOT
 from benchmarks.suites import SUITES
+from benchmarks.suites.regression import jobs
+from flowyarn.datastream import StreamExecutionEnvironment
 
 pytestmark = pytest.mark.slow
 
@@ -85,3 +87,12 @@ def test_usage_error_exits_with_status_2(arguments: str, message: str) -> None:
     process = _python("-m", "benchmarks", *arguments.split())
     assert process.returncode == 2
     assert message in process.stderr
+
+
+@pytest.mark.parametrize("name", jobs.JOBS)
+def test_regression_job_emits_results(name: str, tmp_path: Path) -> None:
+    path = tmp_path / "readings.csv"
+    path.write_text("a,1000,10.0\na,2000,60.0\n")
+    env = StreamExecutionEnvironment.get_execution_environment()
+    with jobs.results(env, name, str(path)).execute_and_collect() as results:
+        assert len(list(results)) == (1 if name in ("side-output", "interval-join") else 2)

@@ -1,4 +1,4 @@
-"""CPU time of the `datastream` and `nexmark` programs, relative to an earlier commit."""
+"""CPU time of `datastream`, `nexmark` and the jobs of jobs.py, relative to an earlier commit."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from benchmarks.options import Options
 from benchmarks.results import BASELINE, FLOWYARN, BenchmarkError, Series
 from benchmarks.suites import datastream, nexmark
 from benchmarks.suites.nexmark.queries import QUERIES
+from benchmarks.suites.regression import jobs
 
 _CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowyarn", "baseline")
 
@@ -23,12 +24,16 @@ _CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowy
 def run(options: Options) -> Iterator[Series]:
     """Run each program with both commits at the same time, on one core."""
     assert options.baseline
-    names = options.cases([*datastream.JOBS, *QUERIES], quick=[*datastream.JOBS, "q5"])
+    job_names = [*datastream.JOBS, *jobs.JOBS]
+    names = options.cases([*job_names, *QUERIES], quick=[*job_names, "q5"])
     scale = 0.02 if options.quick else 1
     packages = _install(options.baseline)
     for name in names:
         if job := datastream.JOBS.get(name):
             title, program, path = job.title, datastream.PROGRAM, job.input(job.millions * scale)
+        elif name in jobs.JOBS:
+            title, _ = jobs.JOBS[name]
+            program, path = Path(jobs.__file__), data.readings(0.5 * scale)
         else:
             title, program, path = f"Nexmark {name}", nexmark.PROGRAM, data.auctions(scale)
         pair = [Series(title, system, {"cpu": []}) for system in (FLOWYARN, BASELINE)]

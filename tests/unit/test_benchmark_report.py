@@ -124,6 +124,21 @@ def test_pages_lead_with_the_production_jobs(sections: dict[str, Section], root:
     assert failures(sections) == []
 
 
+def test_page_compares_both_json_libraries_with_the_same_flink_runs(
+    sections: dict[str, Section], root: Path
+) -> None:
+    costs = {"flowyarn": 40, production.MSGSPEC: 30, "Flink": 20, "PyFlink": 400}
+    runs = [Series("parse, backlog", system, {"cpu": [cost]}) for system, cost in costs.items()]
+    section = sections["production"]
+    section.series = list(production.with_msgspec_cases(section.series + runs))
+    page.render(sections, root)
+    text = (root / page.PAGE).read_text()
+    assert "| parse with msgspec | flowyarn | 30.0 |" in text
+    assert "| parse, backlog | 40.0 | 20.0 | 400 | – | **2.00** |" in text
+    assert "| parse with msgspec, backlog | 30.0 | 20.0 | – | – | **1.50** |" in text
+    assert "join with msgspec" not in text
+
+
 def test_costs_that_round_to_the_same_figure_are_both_bold(
     sections: dict[str, Section], root: Path
 ) -> None:

@@ -6,7 +6,7 @@ import gc
 import statistics
 import tempfile
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from string import Template
@@ -47,6 +47,8 @@ _PRODUCER = {"linger.ms": "5", "batch.size": "262144"}
 _TRANSACTIONS = {"transaction.timeout.ms": "900000"}
 _COMPRESSION = {"compression.type": "lz4"}
 _PARALLELISMS = (2, 8, 16)
+#: The contender that runs spending_msgspec.py. It takes turns with the systems of spending.py.
+MSGSPEC = "flowyarn with msgspec"
 
 _MAX_P99_MS = 250
 #: The maximum CPU time at parallelism 8, relative to parallelism 2.
@@ -130,11 +132,24 @@ def run(options: Options, selection: str = "jobs") -> Iterator[Series]:
         if not (names := options.included(*job.systems)):
             continue
         systems.install(names)
+        if case == "functions" and FLOWYARN in names:
+            names.insert(1, MSGSPEC)
         # A new broker frees the disk space of the previous job's topics.
         with systems.kafka_broker() as broker, ExitStack() as stack:
             trial = _Trial(job, broker, options)
             running = {name: stack.enter_context(closing(_start(name, job))) for name in names}
-            yield from trial.measure(running)
+            yield from with_msgspec_cases(list(trial.measure(running)))
+
+
+def with_msgspec_cases(results: Sequence[Series]) -> Iterator[Series]:
+    """Report the runs with msgspec as a separate job of flowyarn, with a copy of Flink's runs."""
+    yield from (series for series in results if series.system != MSGSPEC)
+    msgspec_cases = {series.case for series in results if series.system == MSGSPEC}
+    for series in results:
+        if series.case in msgspec_cases and series.system in (MSGSPEC, FLINK):
+            job, load = series.case.split(", ")
+            system = FLOWYARN if series.system == MSGSPEC else FLINK
+            yield replace(series, case=f"{job} with msgspec, {load}", system=system)
 
 
 def missed_targets(section: Section, *_: str) -> Iterator[str]:
@@ -164,6 +179,8 @@ def missed_targets(section: Section, *_: str) -> Iterator[str]:
 def _start(system: str, job: _Job) -> Contender:
     if system == FLINK:
         return contenders.flink(job.flink_options)
+    if system == MSGSPEC:
+        return contenders.Flowyarn("spending_msgspec.py")
     if system == PYFLINK:
         return contenders.pyflink()
     return contenders.Bytewax() if system == BYTEWAX else contenders.Flowyarn()

@@ -119,12 +119,19 @@ class _Program(Contender):
 
 
 class Flowyarn(_Program):
-    """flowyarn's command line, with its default settings."""
+    """flowyarn's command line, with its default settings.
+
+    Args:
+        program: The file in jobs/ that runs a request without SQL statements.
+    """
+
+    def __init__(self, program: str = "spending.py") -> None:
+        self._program = JOBS / program
 
     def command(self, request: Request) -> list[str]:
         flow = str(Path(sys.executable).with_name("flow"))
         if not request.statements:
-            return [flow, "run", str(JOBS / "spending.py"), json.dumps(asdict(request))]
+            return [flow, "run", str(self._program), json.dumps(asdict(request))]
         options = {**request.configuration, "table.dml-sync": "true"}
         definitions = [f"-D{key}={value}" for key, value in options.items()]
         return [flow, "sql", *definitions, "--execute", ";".join(request.statements)]

@@ -45,7 +45,17 @@ class TrackSpending(KeyedProcessFunction):
         self.basket.clear()
 
 
-def define_job(request):
+def parse_event(line):
+    """Parse a message with the standard library."""
+    return json.loads(line)
+
+
+def serialize_total(total):
+    """Format a result with the standard library."""
+    return json.dumps(total)
+
+
+def define_job(request, parse=parse_event, serialize=serialize_total):
     """Return an environment that contains the job."""
     configuration = Configuration()
     for key, value in request["configuration"].items():
@@ -74,10 +84,10 @@ def define_job(request):
 
     watermarks = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_seconds(2))
     lines = env.from_source(source.build(), watermarks, "shop events")
-    events = lines.map(lambda line: json.loads(line))
+    events = lines.map(parse)
     activity = events.filter(lambda event: event["type"] != "heartbeat")
     totals = activity.key_by(lambda event: event["user"]["id"]).process(TrackSpending())
-    totals.map(lambda total: json.dumps(total), Types.STRING()).sink_to(sink.build())
+    totals.map(serialize, Types.STRING()).sink_to(sink.build())
     return env
 
 

@@ -26,19 +26,27 @@ _FLAGS: Final = (
 _SEED_FILE: Final = "seed"
 
 
-def build(source: Path, directory: Path) -> None:
-    """Compile a Cython module of `flowyarn.native` into `directory`."""
+def build(source: Path, directory: Path, *flags: str) -> None:
+    """Compile a Cython module of `flowyarn.native` into `directory`, with further flags for gcc."""
     translated = directory / f"{source.stem}.c"
     module = f"flowyarn.native.{source.stem}"
     cython = [sys.executable, "-m", "cython", "--module-name", module, "-I", str(SOURCES)]
     subprocess.run([*cython, "-o", translated, source], check=True)
     includes = [f"-I{sysconfig.get_path('include')}", f"-I{SOURCES}"]
     library = directory / f"{source.stem}{sysconfig.get_config_var('EXT_SUFFIX')}"
-    subprocess.run(["gcc", *_FLAGS, *includes, translated, "-o", library], check=True)
+    subprocess.run(["gcc", *_FLAGS, *flags, *includes, translated, "-o", library], check=True)
 
 
 def run(name: str, directory: Path, seed: int, cases: int | None, seconds: float) -> int | None:
     """Run the cases of a target from `seed` on, and return the seed of a case that fails."""
+    (directory / _SEED_FILE).write_text(str(seed))
+    if run_module(__name__, name, directory, seed, cases or 0, seconds):
+        return None
+    return int((directory / _SEED_FILE).read_text())
+
+
+def run_module(module: str, *arguments: object) -> bool:
+    """Run a Python module with the sanitizers' runtime, and return whether it succeeded."""
     # Python itself has no sanitizer, so the runtime must be loaded first. The runtime intercepts
     # the C++ exceptions of Arrow, for which it needs the C++ library at startup.
     libraries = [
@@ -56,23 +64,30 @@ def run(name: str, directory: Path, seed: int, cases: int | None, seconds: float
         "ARROW_DEFAULT_MEMORY_POOL": "system",
         "PYTHONHASHSEED": "0",
     }
-    (directory / _SEED_FILE).write_text(str(seed))
-    arguments = map(str, (name, directory, seed, cases or 0, seconds))
-    command = [sys.executable, "-m", __name__, *arguments]
-    if subprocess.run(command, env=environment, cwd=ROOT, check=False).returncode == 0:
-        return None
-    return int((directory / _SEED_FILE).read_text())
+    command = [sys.executable, "-m", module, *map(str, arguments)]
+    return subprocess.run(command, env=environment, cwd=ROOT, check=False).returncode == 0
+
+
+def load(extension: str, directory: Path) -> None:
+    """Replace an extension with its build in `directory`, in a process of `run_module`."""
+    from flowyarn import native
+
+    native.__path__.insert(0, str(directory))
+    from flowyarn.native import compiled  # imports `kernel`, so the path must be set first
+
+    module = compiled.extension(extension)
+    assert module is not None, f"cannot load {extension}"
+    library = Path(str(module.__file__))
+    assert library.parent == directory, f"{library} is not the build in {directory}"
+    for symbol in (b"__asan_report_", b"__ubsan_handle_"):
+        assert symbol in library.read_bytes(), f"{library} was built without a sanitizer"
+    # Programs that this process starts, such as Kafka's JVM, must run without the sanitizers.
+    del os.environ["LD_PRELOAD"]
 
 
 def _run_cases(name: str, directory: Path, first_seed: int, cases: int, seconds: float) -> None:
-    from flowyarn import native
-    from flowyarn.native.compiled import extension
-
     target = TARGETS[name]
-    native.__path__.insert(0, str(directory))
-    module = extension(target.extension)
-    assert module is not None, f"cannot load {target.extension}"
-    assert Path(str(module.__file__)).parent == directory, f"{module} was loaded too early"
+    load(target.extension, directory)
     module_name, function_name = target.check.split(":")
     check = getattr(importlib.import_module(module_name), function_name)
     deadline = time.monotonic() + seconds

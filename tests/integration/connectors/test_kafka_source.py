@@ -6,6 +6,7 @@ import os
 import signal
 import threading
 import time
+from contextlib import closing
 from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,7 +20,9 @@ from processes import await_condition
 from standalone import StandaloneCluster
 
 from flowyarn.common import RestartStrategies, SimpleStringSchema, Types, WatermarkStrategy
+from flowyarn.connectors.kafka.fetched import Parts
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
+from flowyarn.connectors.kafka.prefetched import open_consumer
 from flowyarn.connectors.kafka.reader import KafkaReader, ReaderSettings
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.base import InputStatus, SplitBatch
@@ -421,3 +424,26 @@ def test_pausing_partitions_loses_no_records(kafka: KafkaServer) -> None:
     reader.close()
     assert pauses
     assert by_partition[first] == by_partition[second] == list(map(str, range(count)))
+
+
+def test_consumer_returns_keys_timestamps_and_headers(kafka: KafkaServer) -> None:
+    from confluent_kafka import TopicPartition
+
+    topic, headers = kafka.new_topic(), [("trace", b"1"), ("trace", None)]
+    values = [b"a", None, b"", bytes(10_000)] * 50
+    kafka.write(topic, values, key="key", timestamp=5, headers=headers)
+    properties = {"bootstrap.servers": kafka.address, "group.id": topic}
+    messages: list[Any] = []
+    with closing(open_consumer(properties, Parts(keys=True, headers=True, details=True))) as source:
+        source.attach(topic, 0)
+        source.consumer.incremental_assign([TopicPartition(topic, 0, 0)])
+
+        def has_read_all() -> bool:
+            if source.wait(0.1) and (fetch := source.take(len(values))):
+                for run in fetch.runs:
+                    fields = run.values, run.keys, run.timestamps, run.headers
+                    messages.extend(zip(*fields, strict=True))
+            return len(messages) >= len(values)
+
+        await_condition(has_read_all)
+    assert messages == [(value, b"key", 5, headers) for value in values]

@@ -81,11 +81,10 @@ class _Extreme(Growing):
 
     def __init__(self, kernel: Kernel, entries: Entries, name: str) -> None:
         super().__init__(kernel, entries, SortedCounts)
-        self._position = 0 if name == "MIN" else -1
+        self._extreme = SortedCounts.least if name == "MIN" else SortedCounts.greatest
 
     def result(self, state: Any) -> Any:
-        is_stored = type(state) is SortedCounts
-        return state.extreme(self._position) if is_stored else self._kernel.result(state)
+        return self._extreme(state) if type(state) is SortedCounts else self._kernel.result(state)
 
 
 class _List(Growing):
@@ -172,7 +171,11 @@ class CountDistinct(Growing):
 
 
 class _Distinct(Distinct):
-    """Kernel for the other DISTINCT aggregates."""
+    """Kernel for the other DISTINCT aggregates.
+
+    The state is None, or a pair of the count of each canonical form and the inner kernel's state.
+    The counts are in a dict, or in a `StoredMap` when they have grown.
+    """
 
     def __init__(self, inner: Kernel, entries: Entries) -> None:
         super().__init__(inner)

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 
 from flowyarn.table.runtime.stateful import collections
 from flowyarn.table.runtime.stateful.collections import Entries, inline_max
-from flowyarn.table.runtime.stateful.trees import Tree
+from flowyarn.table.runtime.stateful.trees import Inner, Tree
 
 #: Reading this many further values of a list takes about as long as searching for one.
 VALUES_PER_SEARCH: Final = 32
@@ -26,15 +26,15 @@ class PagedList(Tree):
         if isinstance(index, int):
             position = index if 0 <= index < self._size else range(self._size)[index]
             _, leaf, offset = self._locate(position)
-            return leaf[0][offset]
+            return leaf.keys[offset]
         start, stop, _ = index.indices(self._size)
         if (length := stop - start) <= 0:
             return []
         path, leaf, offset = self._locate(start)
-        if len(values := leaf[0][offset : offset + length]) < length:
+        if len(values := leaf.keys[offset : offset + length]) < length:
             leaves = self._leaves_after(path)
             while len(values) < length:
-                values += next(leaves)[0]
+                values += next(leaves).keys
             del values[length:]
         return values
 
@@ -46,7 +46,7 @@ class PagedList(Tree):
             stop -= collections.BUFFERED_MAX
         if length or added:
             path, leaf, offset = self._locate(start, length)
-            leaf[0][offset : offset + length] = added
+            leaf.keys[offset : offset + length] = added
             self._changed(path, leaf, len(added) - length)
 
     def __delitem__(self, index: slice) -> None:
@@ -60,10 +60,11 @@ class PagedList(Tree):
         """Like `bisect_right`, with one descent. The list must be sorted."""
         self._limit_memory()
         node, count = self._root, 0
-        while node[2]:
-            child = bisect_right(node[0], bound, 1, key=key) - 1
-            node, count = self._page(node[1][child]), count + sum(node[2][:child])
-        return count + bisect_right(node[0], bound, key=key)
+        while type(node) is Inner:
+            child = bisect_right(node.keys, bound, 1, key=key) - 1
+            count += sum(node.sizes[:child])
+            node = self._page(node.pages[child])
+        return count + bisect_right(node.keys, bound, key=key)
 
 
 AnyList: TypeAlias = list[Any] | PagedList

@@ -19,7 +19,7 @@ from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.runtime.stateful.collections import Address, opened
 from flowyarn.table.runtime.stateful.paged_lists import PagedList, merge_sorted
 from flowyarn.table.runtime.stateful.percentiles import running_kernel
-from flowyarn.table.runtime.stateful.trees import SortedCounts, SortedMap
+from flowyarn.table.runtime.stateful.trees import SortedCounts, SortedList, SortedMap
 
 
 class Pages:
@@ -61,6 +61,8 @@ def pages(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> An
 
 
 def maybe_reopened(tree: Any, random: Random) -> Any:
+    if random.random() < 0.2:
+        tree.check_invariants()
     if random.random() < 0.7:
         return tree
     return random.choice([tree, opened(tree.entries, tree.save(7))])
@@ -115,6 +117,26 @@ def test_sorted_map_agrees_with_dict(pages: Any) -> None:
     assert not any(pages.maps)
 
 
+def test_sorted_list_agrees_with_list(pages: Any) -> None:
+    def sort_key(value: int) -> bytes:
+        return bytes([value // 4])
+
+    random, values, expected = Random(6), SortedList(pages), list[int]()
+    for _ in range(300):
+        value, is_first = random.randrange(12), random.random() < 0.5
+        if random.random() < 0.6:
+            search = bisect_left if is_first else bisect_right
+            expected.insert(position := search(expected, sort_key(value), key=sort_key), value)
+            assert values.insert(value, sort_key(value), first=is_first) == position
+        elif value in expected:
+            assert values.discard(value) == (expected.index(value), value)
+            expected.remove(value)
+        else:
+            assert values.discard(value) is None
+        values = maybe_reopened(values, random)
+    assert list(values) == expected
+
+
 @pytest.mark.parametrize("is_nested", [False, True])
 def test_sorted_counts_agree_with_dict(pages: Any, is_nested: bool) -> None:
     random, counts, expected = Random(4), SortedCounts(pages), dict[Any, int]()
@@ -128,7 +150,7 @@ def test_sorted_counts_agree_with_dict(pages: Any, is_nested: bool) -> None:
         expected = {form: count for form, count in expected.items() if count}
         present = [from_canonical(form) for form in expected if expected[form] > 0]
         extremes = [choose(present, key=order_key, default=None) for choose in (min, max)]
-        assert canonical([counts.extreme(0), counts.extreme(-1)]) == canonical(extremes)
+        assert canonical([counts.least(), counts.greatest()]) == canonical(extremes)
         assert (dict(counts.items()), len(counts)) == (expected, len(expected))
     counts.save(7)
     assert not any(pages.maps)
@@ -168,6 +190,8 @@ def test_stored_percentile_agrees_with_sorting(pages: Any, frequencies: list[Any
         else:
             state, expected = kernel.retract(state, value), reference.retract(expected, value)
         if random.random() < 0.3:
+            if isinstance(state, SortedCounts):
+                state.check_invariants()
             state = kernel.opened(kernel.saved(state, 7))
         assert canonical(kernel.result(state)) == canonical(reference.result(expected))
     assert any(pages.maps)

@@ -4,6 +4,22 @@ COUNT, SUM and AVG have columns of numbers as their state. So do MIN, MAX, FIRST
 LAST_VALUE on insert-only input, whose state is one value. A single row is lifted to the state of a
 group of one row, so adding rows and merging groups are the same reduction. All other aggregates
 keep the state of their `Kernel`, which remains the definition of every aggregate.
+
+For example, SUM(x) adds a batch to a stored group by summing these *state columns*:
+
+                    rows  count  total
+    stored group       2      2     30
+    insert 5           1      1      5
+    insert NULL        1      0      0
+    retract 10        -1     -1    -10
+    new state          3      2     25
+
+The reduction `Totals` returns the last line for each group. `Prefixes` returns the running state
+after each line, for operators that emit a result per row. Stored states precede the rows, and rows
+remain in arrival order, on which FIRST_VALUE, LAST_VALUE and sums of floats depend.
+
+The state value of a group is one packed row with the row count, the keys, and the columns of each
+accumulator. If any aggregate uses a kernel, the value is `(packed row, kernel state, ...)`.
 """
 
 from __future__ import annotations
@@ -12,7 +28,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from decimal import Decimal
-from itertools import repeat
+from itertools import pairwise, repeat
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -106,6 +122,10 @@ class _Sum(_Accumulator):
 
     An exact total is split into 32-bit limbs, least significant first, so that adding limbs in 64
     bits cannot overflow. The sum of integers needs only one limb, because it wraps around.
+
+    `reduce` propagates the carries, so that all limbs but the last are in `range(2**32)`. The last
+    limb has the sign. For example, -1 has the limbs `(2**32 - 1, -1)`. Adding 3, which is `(3, 0)`,
+    yields `(2**32 + 2, -1)`, and `(2, 0)` after the carry.
     """
 
     def __init__(self, aggregate: Aggregate, argument: DataType) -> None:
@@ -136,11 +156,11 @@ class _Sum(_Accumulator):
         return [column_of(weights), *[column_of(limb * weights) for limb in limbs]]
 
     def reduce(self, states: list[pa.Array], reduction: Reduction) -> list[pa.Array]:
-        sums = [reduction.sums(numbers(column)) for column in states]
-        for index in range(1, len(sums) - 1):
-            sums[index + 1] += sums[index] >> _LIMB_BITS
-            sums[index] &= _LIMB_MASK
-        return list(map(column_of, sums, self.types))
+        counts, *limbs = [reduction.sums(numbers(column)) for column in states]
+        for lower, higher in pairwise(limbs):
+            higher += lower >> _LIMB_BITS
+            lower &= _LIMB_MASK
+        return list(map(column_of, [counts, *limbs], self.types))
 
     def results(self, states: list[pa.Array]) -> pa.Array:
         counts, *limbs = map(numbers, states)
@@ -189,7 +209,7 @@ class _Selection(_Accumulator):
         length = len(states[0])
         scores = order_scores(states[0]) if self._name in ("MIN", "MAX") else np.arange(length)
         if self._name in ("MIN", "FIRST_VALUE"):
-            scores = ~scores
+            scores = ~scores  # reverses the order, and cannot overflow like a negation
         return take(states, reduction.winners(scores, non_null(states, length)))
 
 
@@ -306,12 +326,14 @@ class _KernelAggregate:
                 results.append(defensive_copy(kernel.result(states[group])))
         return to_column(results, self.aggregate.data_type)
 
-    def _steps(self, rows: Changelog, groups: Ints, chosen: Ints) -> Iterator[tuple[int, Any, int]]:
+    def _steps(
+        self, rows: Changelog, groups: Ints, chosen: Ints
+    ) -> Iterator[tuple[int, Any, bool]]:
         """Return the group, the argument and whether it is retracted, for the chosen rows."""
         columns = take([rows.columns[index] for index in self.aggregate.arguments], chosen)
         fields = list(map(to_values, columns, self._types))
         records = zip(*fields, strict=True) if fields else repeat((), len(chosen))
-        retracts = (rows.kinds[chosen] & 1).tolist()
+        retracts = rows.is_retraction[chosen].tolist()
         return zip(groups[chosen].tolist(), map(self._argument, records), retracts, strict=True)
 
 
@@ -395,12 +417,14 @@ class Aggregation:
         """Describe the values of `pack`, given names that start with keys and end with results."""
         columns = [["$rows", "int64"], *shapes.columns(names, self._key_types)]
         accumulators, kernels, objects = iter(self._accumulators), iter(self._kernels), {}
-        for index, uses_kernel in enumerate(self._uses_kernel, -len(self._uses_kernel)):
+        result_names = names[len(names) - len(self._uses_kernel) :]
+        for name, uses_kernel in zip(result_names, self._uses_kernel, strict=True):
             if uses_kernel:
                 is_set = isinstance(next(kernels).kernel, CountDistinct)
-                objects[names[index]] = shapes.SET if is_set else None
+                objects[name] = shapes.SET if is_set else None
             else:
-                columns += next(accumulators)[0].columns(names[index])
+                accumulator, _, _ = next(accumulators)
+                columns += accumulator.columns(name)
         return shapes.extended(shapes.rows(columns), objects)
 
     def unpack(self, values: Sequence[Any]) -> Groups:
@@ -445,7 +469,12 @@ class Aggregation:
         count: int,
         added: tuple[Changelog, Ints] | None = None,
     ) -> Groups:
-        """Merge stored states in place into `count` groups, and then add rows to their groups."""
+        """Merge stored states in place into `count` groups, and then add rows to their groups.
+
+        Args:
+            stored_groups: The group into which each stored state is merged.
+            added: The rows, and the group of each row.
+        """
         objects = self._merged_objects(stored, stored_groups, count)
         if added is None:
             return Groups(self._reduced(stored.columns, Totals(stored_groups, count)), objects)
@@ -493,9 +522,10 @@ class Aggregation:
         results = (
             accumulator.results(columns[part]) for accumulator, _, part in self._accumulators
         )
-        sources = results, iter(kernel_results)
+        kernels = iter(kernel_results)
+        aggregates = [next(kernels if is_kernel else results) for is_kernel in self._uses_kernel]
         keys = columns[1 : 1 + len(self._keys)]
-        return [*keys, *[next(sources[uses_kernel]) for uses_kernel in self._uses_kernel]]
+        return [*keys, *aggregates]
 
     def _merged_objects(self, stored: Groups, groups: Ints, count: int) -> list[list[Any]]:
         pairs = zip(self._kernels, stored.objects, strict=True)
@@ -520,13 +550,17 @@ class Aggregation:
             arguments = [rows.columns[index] for index in aggregate.arguments]
             is_counted = _passes_filter(aggregate, rows) & non_null(arguments, rows.length)
             columns += accumulator.lift(arguments, signs * is_counted)
-        if not rows.partials:
-            return columns
-        states = rows.partials[1]
-        combined, positions = (
-            np.flatnonzero(non_null([states], rows.length)),
-            np.arange(rows.length),
-        )
+        return self._with_partials(columns, rows) if rows.partials else columns
+
+    def _with_partials(self, columns: list[pa.Array], rows: Changelog) -> list[pa.Array]:
+        """Replace the state of each row that has the packed state of a local aggregation.
+
+        These states are appended to the columns. If they belong to rows 1 and 3 of four rows, the
+        positions 0, 4, 2 and 5 are then selected.
+        """
+        _, states = rows.partials
+        combined = np.flatnonzero(non_null([states], rows.length))
+        positions = np.arange(rows.length)
         positions[combined] = rows.length + np.arange(len(combined))
         partials = self._packer.unpack(take([states], combined)[0].to_pylist())
         return take(list(map(pa.concat_arrays, zip(columns, partials, strict=True))), positions)

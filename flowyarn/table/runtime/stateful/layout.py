@@ -7,6 +7,15 @@ in microseconds. Nested and RAW values are *opaque*, which means that they are p
 A *packed row* is one `bytes` value. It consists of an optional prefix, the binary values, and a
 fixed-size trailer. The trailer has each column's value or length in little-endian order, followed
 by one NULL bit per column. Savepoints contain packed rows, so a change needs a new `VERSION`.
+
+This row has the bytes of "hi", the number 7, the length 2, a zero for the NULL, and the NULL bits:
+
+>>> columns = [pa.array([7], pa.int16()), pa.array([b"hi"]), pa.array([None], pa.int8())]
+>>> (row,) = Packer([column.type for column in columns]).pack(columns, length=1)
+>>> row == bytes.fromhex("6869 0700 02000000 00 04")
+True
+
+A row is decoded from its end, so the length of the prefix is not stored.
 """
 
 from __future__ import annotations
@@ -37,6 +46,7 @@ from flowyarn.table.functions.canonical_values import canonical, is_nested
 from flowyarn.table.functions.type_rules import FLOATS, STRING_TYPES
 from flowyarn.table.runtime.fragments.columns import is_opaque
 from flowyarn.table.runtime.stateful.arrays import (
+    Flags,
     Ints,
     binary_column,
     column_of,
@@ -78,6 +88,11 @@ class Changelog(NamedTuple):
     def length(self) -> int:
         """The number of rows."""
         return len(self.kinds)
+
+    @property
+    def is_retraction(self) -> Flags:
+        """Whether each row is an UPDATE_BEFORE or a DELETE, which are the odd row kinds."""
+        return (self.kinds & 1).astype(np.bool_)
 
     @property
     def signs(self) -> Ints:
@@ -193,6 +208,11 @@ class Packer:
             assert prefixes is None or prefixes.type == _BINARY, "prefixes must be binary"
             packed: list[bytes] = kernel.pack(columns, self._layouts, length, prefixes)
             return packed
+        return self._pack_with_numpy(columns, length, prefixes)
+
+    def _pack_with_numpy(
+        self, columns: Sequence[pa.Array], length: int, prefixes: pa.Array | None
+    ) -> list[bytes]:
         trailers = np.zeros(length, self._trailer)
         parts = [] if prefixes is None else [prefixes]
         for index, column in enumerate(columns if length else ()):
@@ -234,13 +254,24 @@ class Packer:
                 )
                 for kind, data in zip(self._types, kernel.unpack(rows, self._layouts), strict=True)
             ]
+        return self._unpack_with_numpy(rows)
+
+    def _unpack_with_numpy(self, rows: Sequence[bytes]) -> list[pa.Array]:
+        """Concatenate the rows, and select the binary values from the parts of that buffer.
+
+        With two binary columns and a trailer T of 9 bytes, each column has every third part:
+
+            data     ab  c  T  d   efg  T
+            offsets  0   2  3  12  13   16
+            part     0   1  2  3   4
+        """
         data, width, length = b"".join(rows), self._trailer.itemsize, len(rows)
-        starts = np.fromiter(map(len, rows), np.int64, length).cumsum() - width
-        trailers = np.ndarray(len(data) - width + 1, f"V{width}", data, strides=(1,))[starts]
-        trailers = trailers.view(self._trailer)
-        # The data alternates between a row's binary values and the bytes up to the next row's.
+        trailer_starts = np.fromiter(map(len, rows), np.int64, length).cumsum() - width
+        # Element n of this view is `data[n : n + width]`.
+        ranges = np.ndarray(len(data) - width + 1, f"V{width}", data, strides=(1,))
+        trailers = ranges[trailer_starts].view(self._trailer)
         offsets = np.empty((length, len(self._binary) + 1), np.int32)
-        offsets[:, -1] = starts
+        offsets[:, -1] = trailer_starts
         for part, index in reversed(list(enumerate(self._binary))):
             offsets[:, part] = offsets[:, part + 1] - trailers[str(index)]
         parts = binary_column(offsets.reshape(-1), data) if self._binary else None

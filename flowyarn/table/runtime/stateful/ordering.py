@@ -2,15 +2,33 @@
 
 NaN is greater than all other numbers, and -0.0 equals 0.0. Strings are ordered by code point, which
 is the order of their UTF-8 bytes.
+
+A *sort key* encodes the ORDER BY columns of a row as bytes that compare like the rows. For each
+column, it has a byte (0 or 1) that places NULL first or last, followed by the value:
+
+- A number is a big-endian integer with its sign bit flipped, so that negative numbers sort first.
+  A DECIMAL has 16 bytes. Other fixed-size types have the 8 bytes of their `order_scores`.
+- A string has 00 01 for each zero byte, and ends with 00 00. It thus precedes its extensions.
+- An ARRAY or a ROW is the string of the sort keys of its elements or fields.
+
+No value's encoding is a prefix of another, so a later column only breaks ties, and inverting the
+bytes of a value yields DESC. A zero byte ends the key. Savepoints contain sort keys.
+
+>>> from flowyarn.table import DataTypes
+>>> columns, types = [pa.array([5]), pa.array([b"a"])], [DataTypes.BIGINT(), DataTypes.STRING()]
+>>> (key,) = sort_keys(columns, types, [Order(0), Order(1, descending=True)], length=1)
+>>> key.as_py() == bytes.fromhex("01 8000000000000005  01 9effff  00")
+True
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -33,21 +51,35 @@ from flowyarn.table.runtime.stateful.layout import (
     to_values,
 )
 
-_SIGN: Final = np.iinfo(np.int64).min
+_SIGN_BIT: Final = np.iinfo(np.int64).min
+_MAGNITUDE_BITS: Final = np.iinfo(np.int64).max
 
 
 def order_scores(column: pa.Array) -> Ints:
-    """Return integers that are ordered like the values. The scores of NULLs are arbitrary."""
+    """Return integers that are ordered like the values. The scores of NULLs are arbitrary.
+
+    The scores of binary values and decimals are ranks, which are valid only within the column.
+    """
     if column.type == pa.binary() or pa.types.is_decimal(column.type):
         encoded = column.dictionary_encode(null_encoding="encode")
         ranks: Ints = numbers(pc.array_sort_indices(encoded.dictionary)).argsort()
         return ranks.take(numbers(encoded.indices))
     values = numbers(column)
-    if values.dtype.kind != "f":
-        return values.astype(np.int64)
+    return _float_scores(values) if values.dtype.kind == "f" else values.astype(np.int64)
+
+
+def _float_scores(values: npt.NDArray[Any]) -> Ints:
+    """Reinterpret floats as integers, and reverse the order of the negative ones.
+
+    A float has a sign and a magnitude, so its bits grow with its distance from zero.
+
+    >>> _float_scores(np.array([-1e-323, -5e-324, -0.0, 0.0, 5e-324])).tolist()
+    [-3, -2, 0, 0, 1]
+    """
     with np.errstate(all="ignore"):
+        # All NaNs become the same positive NaN, and adding 0.0 converts -0.0 to 0.0.
         bits = np.where(np.isnan(values), np.nan, values.astype(np.float64) + 0.0).view(np.int64)
-    return np.where(bits < 0, ~bits ^ _SIGN, bits)
+    return np.where(bits < 0, bits ^ _MAGNITUDE_BITS, bits)
 
 
 def sort_keys(
@@ -76,10 +108,11 @@ def _ascending(column: pa.Array, data_type: DataType) -> pa.Array:
         escaped = pc.replace_substring(column.fill_null(b""), b"\0", b"\0\1")
         return concatenated(escaped, fixed_size_binary(np.zeros(length, np.uint16)))
     if pa.types.is_decimal(column.type):
+        # Arrow stores the less significant of the two 64-bit words first.
         words = numbers(column).view("<i8").reshape(length, 2)[:, ::-1].copy()
     else:
         words = order_scores(column).reshape(length, 1)
-    words[:, 0] ^= _SIGN
+    words[:, 0] ^= _SIGN_BIT
     words[~non_null([column], length)] = 0
     return fixed_size_binary(words.astype(">i8"))
 

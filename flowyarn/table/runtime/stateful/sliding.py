@@ -25,7 +25,19 @@ def _is_greater(value: float, other: float) -> bool:
 
 
 class SlidingExtreme(Kernel):
-    """Kernel for MIN and MAX. The state is a list of the values that no later value beats."""
+    """Kernel for MIN and MAX, as a monotonic queue.
+
+    The state is a list of the frame's values that no later value beats, in arrival order. The first
+    of them is the result. A beaten value leaves the frame too early to become the result again.
+
+    >>> minimum = SlidingExtreme(operator.lt, entries=None)
+    >>> minimum.add([1, 5, 7], 3)
+    [1, 3]
+    >>> minimum.retract([1, 3], 1)
+    [3]
+    >>> minimum.retract([3], 5)  # `add` has removed this value already
+    [3]
+    """
 
     mutates = True
 

@@ -1,13 +1,42 @@
-"""Top-N, deduplication and LIMIT."""
+r"""Top-N, deduplication and LIMIT, which correspond to Flink's rank functions.
+
+Each key has a *ranking*, which is a list of its rows in rank order. Rank 1 is at index 0. A row is
+packed into `bytes` that start with its *sort key*, whose byte order is the order of ORDER BY. Each
+sort key ends with a zero byte and is no prefix of another. `bisect` therefore finds the *ties*,
+which are the rows with one sort key, without decoding a row:
+
+>>> ranked, key = [b"a\0ann", b"b\0zoe", b"b\0bob", b"c\0cy"], b"b\0"
+>>> bisect_left(ranked, key), bisect_left(ranked, key[:-1] + _AFTER_TIES)
+(1, 3)
+
+`Ranking` inserts and removes rows. `TopN` processes a batch in these phases:
+
+1. Load the rankings of the batch's keys, and drop the input rows that cannot matter.
+2. Divide the changes into *steps*, whose net effect is emitted. A step is one change, or all
+   changes of a key if the batch may be merged.
+3. Apply the steps. If the output has rank numbers or a single rank, compare the old and the new row
+   of each rank (`_replace_ranks`). Otherwise, count the rows that enter and leave the rank range
+   (`_exchange_rows`).
+4. Store the rankings, and emit the updates. A sort emits its rows only at the end of the input.
+
+The state "rankings" has a tuple of rows per key. A ranking that outgrows `inline_max` becomes the
+handle of a `SortedList`, which is a B+ tree, until it has shrunk to half of that size. `FirstRows`
+needs no order, and stores only the number of rows per key in the state "counts".
+
+Invariants of a ranking that has been saved:
+
+1. The ranking is not empty, and each row starts with its sort key.
+2. The sort keys ascend. Ties are in arrival order, or in reverse with `latest_first`.
+3. The ranking has at most as many rows as its limit (see `Ranking`).
+"""
 
 from __future__ import annotations
 
-import math
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice, zip_longest
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -31,11 +60,17 @@ from flowyarn.table.runtime.stateful.ordering import sort_keys
 from flowyarn.table.runtime.stateful.trees import SortedList
 
 #: A change to a ranking: the packed row with its sort key as the prefix, that key, and whether the
-#: row is retracted.
-Change = tuple[bytes, bytes, int]
+#: row is retracted. A named tuple would cost a Python call per row.
+Change = tuple[bytes, bytes, bool]
 #: The packed rows of a key in rank order.
 Ranked = list[bytes] | SortedList
+#: Rankings, each with the changes whose net effect is emitted.
+Steps = Iterable[tuple[Ranked, Iterable[Change]]]
 
+#: Replaces the last byte of a sort key to form a bound between its rows and all later rows.
+_AFTER_TIES: Final = b"\1"
+#: A bound after all sort keys, whose first byte is 0 or 1.
+_AFTER_ALL: Final = b"\xff"
 #: The number of rows beyond the last rank that are kept if updates only improve a row. They fill
 #: the ranks between the two halves of an update.
 _SPARE_ROWS: Final = 64
@@ -48,6 +83,9 @@ class Ranks:
     """The order of the rows of a key, and the range of ranks to emit. See `Rank`.
 
     Attributes:
+        first, last: The inclusive range, starting at 1. If `last` is None, the range has no end.
+        numbered: Whether the output rows end with their rank.
+        latest_first: Whether the later row ranks first in a tie.
         only_improves: Whether each retracted row is replaced with one that sorts no later.
     """
 
@@ -59,11 +97,23 @@ class Ranks:
     only_improves: bool = False
 
 
-class Ranking:
-    """Maintains sorted lists of packed rows, each with its sort key as the prefix.
+class _Updates(NamedTuple):
+    """Parallel lists of old rows, new rows and any rank numbers. None stands for no row."""
 
-    On insert-only input, a list ends at the last rank to emit. If updates only improve a row, the
-    list ends shortly after that rank, because a later row can enter the range only by an update.
+    befores: list[bytes | None]
+    afters: list[bytes | None]
+    ranks: list[int] | None
+
+
+class Ranking:
+    """Maintains the rankings of a batch. The *group* of a row is the index of its ranking.
+
+    The *limit* is the number of rows that a ranking retains when it is saved:
+
+    - On insert-only input, the limit is the last rank to emit.
+    - If updates only improve a row, a later row can enter the range only by its own update. The
+      limit is then `_SPARE_ROWS` higher, provided that such a ranking needs no tree.
+    - Otherwise, there is no limit, because retractions can move any row into the range.
     """
 
     def __init__(self, ranks: Ranks, layout: Layout, entries: Entries) -> None:
@@ -74,25 +124,27 @@ class Ranking:
         self._limit = None if layout.has_kinds else ranks.last
         if ranks.only_improves and ranks.last and ranks.last + _SPARE_ROWS <= self._inline_max:
             self._limit = ranks.last + _SPARE_ROWS
-        self._can_grow = self._limit is None or self._limit > self._inline_max
+        self._may_need_tree = self._limit is None or self._limit > self._inline_max
 
     def opened(self, values: Sequence[Any], rows: Changelog, groups: Ints) -> list[Ranked]:
         """Return the ranking for each state value, in a form that suits the changes `rows`."""
-        if not (self._can_grow or self._layout.has_kinds):
+        if not (self._may_need_tree or self._layout.has_kinds):
             return [list(value or ()) for value in values]
         rankings: list[Ranked] = [
             SortedList(self._entries, value) if type(value) is Handle else list(value or ())
             for value in values
         ]
-        if not self._can_grow:
+        if not self._may_need_tree:
+            # Restored state may have been saved without a limit.
             return [ranked[: self._limit] for ranked in rankings]
+        # The size that the ranking of each row can have after that row.
         sizes = np.array(list(map(len, rankings)))[groups] + Prefixes(groups).sums(rows.signs)
         for group in set(groups[sizes > self._inline_max].tolist()):
             if isinstance(ranked := rankings[group], list):
-                rankings[group] = self._converted(ranked)
+                rankings[group] = self._as_tree(ranked)
         return rankings
 
-    def _converted(self, rows: list[bytes]) -> SortedList:
+    def _as_tree(self, rows: list[bytes]) -> SortedList:
         layout, ranked = self._layout, SortedList(self._entries)
         for start in range(0, len(rows), _ROWS_MAX):
             part = rows[start : start + _ROWS_MAX]
@@ -120,40 +172,32 @@ class Ranking:
             prunes: Whether to omit the rows that other rows of the batch would displace.
         """
         keys = sort_keys(rows.columns, self._layout.types, self._ranks.order, rows.length)
-        best = None
+        relevant = None
         if self._limit is not None and self._layout.has_kinds:
-            lasts = [ranked[-1] if len(ranked) >= self._limit else b"\xff" for ranked in rankings]
-            width = pc.max(pc.binary_length(keys)).as_py()  # the rest of a row cannot matter
-            bounds = pa.array([last[:width] for last in lasts], pa.binary()).take(column_of(groups))
-            best = np.flatnonzero(numbers(pc.less_equal(keys, bounds)))
+            relevant = _within_limit(keys, groups, rankings, self._limit)
         elif prunes and self._limit is not None and np.bincount(groups).max() > self._limit:
-            arrival = np.arange(rows.length)[:: -1 if self._ranks.latest_first else 1]
-            order = arrival[numbers(pc.array_sort_indices(keys.take(column_of(arrival))))]
-            ranks = Prefixes(groups[order]).sums(np.ones(rows.length, np.int64))
-            best = np.sort(order[ranks <= self._limit])
-        if best is not None:
-            rows, keys, groups = rows.select(best), keys.take(column_of(best)), groups[best]
+            relevant = _best_of_batch(keys, groups, self._limit, self._ranks.latest_first)
+        if relevant is not None:
+            rows, groups = rows.select(relevant), groups[relevant]
+            keys = keys.take(column_of(relevant))
         packed = self._layout.pack(rows.columns, rows.length, keys)
-        return list(zip(packed, values_of(keys), (rows.kinds & 1).tolist(), strict=True)), groups
+        return list(zip(packed, values_of(keys), rows.is_retraction.tolist(), strict=True)), groups
 
     def apply(self, ranked: Ranked, change: Change) -> tuple[int, bytes] | None:
         """Insert or remove a row, and return its index and the row, or None if nothing changed."""
         if not isinstance(ranked, list):
             return self._apply_to_tree(ranked, change)
         row, key, retracts = change
-        if self._ranks.latest_first and not retracts:
-            index = bisect_left(ranked, key)
-        else:
-            index = bisect_left(ranked, key[:-1] + b"\1")  # after all rows with this sort key
         if not retracts:
+            index = bisect_left(ranked, key if self._ranks.latest_first else key[:-1] + _AFTER_TIES)
             if self._limit is not None and index >= self._limit:
                 return None
             ranked.insert(index, row)
             return index, row
         if self._limit is not None:
             del ranked[self._limit :]  # limits the search among ties
-        start = bisect_left(ranked, key)
-        offset = self._layout.find(row, ranked[start:index])
+        start, end = bisect_left(ranked, key), bisect_left(ranked, key[:-1] + _AFTER_TIES)
+        offset = self._layout.find(row, ranked[start:end])
         # A missing row was never added, has expired or was beyond the limit.
         return None if offset < 0 else (start + offset, ranked.pop(start + offset))
 
@@ -166,13 +210,14 @@ class Ranking:
             return ranked.insert(row, key, first=is_first, removable=layout.has_kinds), row
         if (removed := ranked.discard(row)) or not layout.has_variants(row):
             return removed
-        ties = ranked[ranked.position(key) : ranked.position(key[:-1] + b"\1")]
+        # An equal row can have other bytes, such as -0.0 instead of 0.0.
+        ties = ranked[ranked.position(key) : ranked.position(key[:-1] + _AFTER_TIES)]
         return None if (offset := layout.find(row, ties)) < 0 else ranked.discard(ties[offset])
 
     def first_affected(self, ranked: SortedList, changes: Iterable[Change]) -> int:
         """Return the number of leading rows that the changes cannot move."""
         keys = (
-            key if retracts or self._ranks.latest_first else key[:-1] + b"\1"
+            key if retracts or self._ranks.latest_first else key[:-1] + _AFTER_TIES
             for _, key, retracts in changes
         )
         return ranked.position(min(keys))
@@ -186,6 +231,38 @@ class Ranking:
         if self._ranks.numbered:
             columns.append(column_of(first + Prefixes(origins).sums(np.ones_like(origins))))
         return columns, origins
+
+    def check_invariants(self, value: Any) -> None:
+        """Assert the invariants of the module docstring for a state value."""
+        if isinstance(ranked := opened(self._entries, value), SortedList):
+            ranked.check_invariants()
+        rows, layout = list(ranked), self._layout
+        assert rows, "an empty ranking is stored"
+        keys = values_of(sort_keys(layout.unpack(rows), layout.types, self._ranks.order, len(rows)))
+        assert all(map(bytes.startswith, rows, keys)), "a row lacks its sort key"
+        assert keys == sorted(keys), "a ranking is unsorted"
+        assert self._limit is None or len(rows) <= self._limit, "a ranking exceeds its limit"
+
+
+def _within_limit(keys: pa.Array, groups: Ints, rankings: list[Ranked], limit: int) -> Ints:
+    """Return the positions of the sort keys, except those after the last row of a full ranking."""
+    lasts = [ranked[-1] if len(ranked) >= limit else _AFTER_ALL for ranked in rankings]
+    width = pc.max(pc.binary_length(keys)).as_py()  # the rest of a row cannot matter
+    bounds = pa.array([last[:width] for last in lasts], pa.binary()).take(column_of(groups))
+    return np.flatnonzero(numbers(pc.less_equal(keys, bounds)))
+
+
+def _best_of_batch(keys: pa.Array, groups: Ints, limit: int, latest_first: bool) -> Ints:
+    """Return the positions of the `limit` least sort keys of each group, in ascending order.
+
+    >>> keys, groups = pa.array([b"b", b"z", b"a", b"b"]), np.array([0, 1, 0, 0])
+    >>> _best_of_batch(keys, groups, limit=2, latest_first=True).tolist()
+    [1, 2, 3]
+    """
+    tie_order = np.arange(len(keys))[:: -1 if latest_first else 1]
+    order = tie_order[numbers(pc.array_sort_indices(keys.take(column_of(tie_order))))]
+    ranks = Prefixes(groups[order]).sums(np.ones(len(keys), np.int64))
+    return np.sort(order[ranks <= limit])
 
 
 class TopN(BatchFunction):
@@ -210,113 +287,115 @@ class TopN(BatchFunction):
     def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
         ranking, merges_changes = self._ranking, self.merges_changes(rows)
         replaces_ranks = self._ranks.numbered or self._ranks.first == self._ranks.last
+        # An upsert sink may need the changes that cancel out, which `_exchange_rows` would omit.
         if self.signature.repeats_rows and not replaces_ranks:
             merges_changes = False
         repeats = merges_changes and self.signature.repeats_rows
+
         keys, row_keys = self.keys(rows)
         stored = self._state.get(keys)
         rankings = ranking.opened(stored, rows, row_keys)
-        changes, groups = ranking.changes(rankings, rows, row_keys, merges_changes)
-        # Each item is a ranking with the changes whose net effect is emitted.
-        steps: Iterable[tuple[Ranked, Iterable[Change]]]
-        if merges_changes or self.changes.at_end:
-            parts = (map(changes.__getitem__, part) for part in rows_by_group(groups, len(keys)))
-            steps = zip(rankings, parts, strict=True)
-        else:
-            steps = zip(map(rankings.__getitem__, groups.tolist()), zip(changes), strict=True)
-        befores: list[bytes | None] = []
-        afters: list[bytes | None] = []
-        ranks: list[int] = []
+        changes, groups = ranking.changes(rankings, rows, row_keys, prunes=merges_changes)
+
+        steps = _steps(rankings, changes, groups, by_key=merges_changes or self.changes.at_end)
         if replaces_ranks:
-            self._replace_ranks(steps, befores, afters, ranks, repeats)
+            updates = self._replace_ranks(steps, repeats and self.changes.input_has_row_kind)
         else:
-            refreshes = self.changes.ttl_ms > 0 and not merges_changes
-            self._exchange_rows(steps, befores, afters, refreshes)
+            updates = self._exchange_rows(steps, self.changes.ttl_ms > 0 and not merges_changes)
+
         values = list(map(ranking.saved, rankings, keys))
-        if self.changes.ttl_ms and self.changes.input_has_row_kind:
-            # The retraction of an unknown row does not restart the TTL.
-            added = set(row_keys[rows.signs > 0].tolist())
-            used = [n for n, old in enumerate(stored) if n in added or values[n] != old]
-            keys, values = [keys[n] for n in used], [values[n] for n in used]
-        elif self.changes.ttl_ms and self._deduplicates:
-            # A stored row starts with its sort key, so a key that ties compares as less.
-            pairs = zip(groups.tolist(), changes, strict=True)
-            used = sorted({n for n, change in pairs if not stored[n] or change[1] <= stored[n][0]})
+        if self.changes.ttl_ms and (self.changes.input_has_row_kind or self._deduplicates):
+            # A write restarts the TTL. An unknown retraction or an older duplicate must not.
+            if self.changes.input_has_row_kind:
+                added = set(row_keys[rows.signs > 0].tolist())
+                used = [n for n, old in enumerate(stored) if n in added or values[n] != old]
+            else:
+                used = _groups_with_new_leader(stored, changes, groups)
             keys, values = [keys[n] for n in used], [values[n] for n in used]
         self._state.put(keys, values)
         if not self.changes.at_end:
-            appended = ranks if self._ranks.numbered else None
-            yield from self.updates(self.inputs[0], befores, afters, appended, repeats=repeats)
+            yield from self.updates(self.inputs[0], *updates, repeats=repeats)
 
-    def _replace_ranks(
-        self,
-        steps: Iterable[tuple[Ranked, Iterable[Change]]],
-        befores: list[bytes | None],
-        afters: list[bytes | None],
-        ranks: list[int],
-        repeats: bool,
-    ) -> None:
-        """Apply the steps, and append the old and the new row of each rank that may differ.
+    def _replace_ranks(self, steps: Steps, deletes_transient: bool) -> _Updates:
+        """Apply the steps, and return the old and the new row of each rank that may differ.
+
+        For the ranks 1 to 3, inserting b into `a c` changes the indices from 1 on. The updates are
+        (c, b) for rank 2 and (None, c) for rank 3.
 
         Args:
-            repeats: Whether to delete the ranks that had a row only between two changes.
+            deletes_transient: Whether to delete the ranks that had a row only within a step. A
+                failed attempt with other batches may have written such a row to an upsert sink.
         """
-        apply, first, last = self._ranking.apply, self._ranks.first - 1, self._ranks.last
-        tracks_ranks = repeats and self.changes.input_has_row_kind
+        apply, start, stop = self._ranking.apply, self._ranks.first - 1, self._ranks.last
+        befores: list[bytes | None] = []
+        afters: list[bytes | None] = []
+        ranks: list[int] = []
         for ranked, changes in steps:
-            low = first
-            if not isinstance(ranked, list):
+            old_start, old_size = start, len(ranked)
+            if not isinstance(ranked, list):  # read only the part of a tree that can change
                 changes = list(changes)
-                low = max(first, self._ranking.first_affected(ranked, changes))
-            old: list[Any] = ranked[low:last]
-            start, size = None, len(ranked)
-            added: list[bytes] = []  # a row of each further rank that had one
+                old_start = max(start, self._ranking.first_affected(ranked, changes))
+            old_rows = ranked[old_start:stop]
+            first_changed = None
+            occupants: list[bytes] = []  # the first row at each index from `old_size` on
             for change in changes:
-                if (applied := apply(ranked, change)) and (start is None or applied[0] < start):
-                    start = applied[0]
-                if tracks_ranks and size + len(added) < len(ranked):
-                    added.append(ranked[-1])
-            if start is None:
+                if applied := apply(ranked, change):
+                    index, _ = applied
+                    if first_changed is None or index < first_changed:
+                        first_changed = index
+                    if deletes_transient and old_size + len(occupants) < len(ranked):
+                        occupants.append(ranked[-1])
+            if first_changed is None:
                 continue
-            rank = max(start, first)
-            if added and (filled := max(size, len(ranked), low)) < (last or math.inf):
-                vacated = added[filled - size : last and last - size]
-                old += [None] * (filled - low - len(old)) + vacated
-            for before, after in zip_longest(old[rank - low :], ranked[rank:last]):
-                rank += 1
+            index = max(first_changed, start)
+            for before, after in zip_longest(old_rows[index - old_start :], ranked[index:stop]):
                 befores.append(before)
                 afters.append(after)
-                ranks.append(rank)
+                ranks.append(index + 1)
+                index += 1
+            if occupants:
+                first_vacant = max(start, old_size, len(ranked))
+                for index in range(old_size + len(occupants))[first_vacant:stop]:
+                    befores.append(occupants[index - old_size])
+                    afters.append(None)
+                    ranks.append(index + 1)
+        return _Updates(befores, afters, ranks if self._ranks.numbered else None)
 
-    def _exchange_rows(
-        self,
-        steps: Iterable[tuple[Ranked, Iterable[Change]]],
-        befores: list[bytes | None],
-        afters: list[bytes | None],
-        refreshes: bool,
-    ) -> None:
-        """Apply the steps, and append the rows that leave and then those that enter the range.
+    def _exchange_rows(self, steps: Steps, refreshes: bool) -> _Updates:
+        """Apply the steps, and return each step's rows that leave and then that enter the range.
+
+        A change shifts all later rows, so one row crosses each later bound of the range. For the
+        ranks 2 and 3, the bounds are `start = 1` and `stop = 3`:
+
+                      b | c d | e
+            insert a  a | b c | d e    b, now at `start`, enters; d, now at `stop`, leaves
+            remove a  b | c d | e      b, now at `start - 1`, leaves; d, now at `stop - 1`, enters
+
+        If the changed row is within the range, that row enters or leaves instead of b.
 
         Args:
             refreshes: Whether to emit a row that replaces an equal row, to restart downstream TTLs.
         """
-        apply, first, last = self._ranking.apply, self._ranks.first - 1, self._ranks.last
+        apply, start, stop = self._ranking.apply, self._ranks.first - 1, self._ranks.last
+        befores: list[bytes | None] = []
+        afters: list[bytes | None] = []
         for ranked, changes in steps:
-            counts: dict[bytes, int] = {}
+            counts: dict[bytes, int] = {}  # the copies of each row that the range has gained
             for change in changes:
-                applied = apply(ranked, change)
-                if applied is None or (last is not None and applied[0] >= last):
+                if (applied := apply(ranked, change)) is None:
                     continue
-                (index, row), retracts = applied, change[2]
-                # The rows after the index shift by one rank, so one row crosses each later bound.
-                sign = -1 if retracts else 1
-                if index < first:
-                    if first - retracts >= len(ranked):
+                index, row = applied
+                if stop is not None and index >= stop:
+                    continue
+                _, _, retracts = change
+                sign, offset = (-1, -1) if retracts else (1, 0)
+                if index < start:
+                    if start + offset >= len(ranked):
                         continue
-                    row = ranked[first - retracts]
+                    row = ranked[start + offset]
                 counts[row] = counts.get(row, 0) + sign
-                if last is not None and last - retracts < len(ranked):
-                    row = ranked[last - retracts]
+                if stop is not None and stop + offset < len(ranked):
+                    row = ranked[stop + offset]
                     counts[row] = counts.get(row, 0) - sign
             removed = [row for row, count in counts.items() for _ in range(-count)]
             added = [row for row, count in counts.items() for _ in range(count)]
@@ -324,6 +403,7 @@ class TopN(BatchFunction):
                 removed = added = list(counts)
             befores += [*removed, *[None] * len(added)]
             afters += [*[None] * len(removed), *added]
+        return _Updates(befores, afters, None)
 
     def advance(self, time_ms: int) -> Iterator[RecordBatch]:
         """Emit the final rows of a sort at the end of the input."""
@@ -333,6 +413,27 @@ class TopN(BatchFunction):
                 while chunk := list(islice(rows, _ROWS_MAX)):
                     yield from self.updates(self.inputs[0], [None] * len(chunk), chunk)
                 self._state.put([key], [None])
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method."""
+        for value in self._state.get([key for key, _ in self._state.items()]):
+            if value is not None:
+                self._ranking.check_invariants(value)
+
+
+def _steps(rankings: list[Ranked], changes: list[Change], groups: Ints, by_key: bool) -> Steps:
+    """Return one step per ranking, or one step per change."""
+    if by_key:
+        parts = (map(changes.__getitem__, part) for part in rows_by_group(groups, len(rankings)))
+        return zip(rankings, parts, strict=True)
+    return zip(map(rankings.__getitem__, groups.tolist()), zip(changes), strict=True)
+
+
+def _groups_with_new_leader(stored: list[Any], changes: list[Change], groups: Ints) -> list[int]:
+    """Return the groups with a change that sorts no later than their first stored row."""
+    # A stored row starts with its sort key, so a key that ties compares as less.
+    pairs = zip(groups.tolist(), changes, strict=True)
+    return sorted({n for n, (_, key, _) in pairs if not stored[n] or key <= stored[n][0]})
 
 
 class FirstRows(BatchFunction):

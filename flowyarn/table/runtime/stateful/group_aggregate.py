@@ -1,4 +1,20 @@
-"""Group aggregation for GROUP BY without a window."""
+"""Group aggregation for GROUP BY without a window, like Flink's `GroupAggFunction`.
+
+A *group* has the accumulators of a key, from the key's first row until all its rows are retracted.
+A key can therefore have several consecutive groups within one batch. In arrays, a key is an index
+into the distinct keys of the batch. A batch is processed in four phases:
+
+1. Load the stored groups, and assign each change to a group (`_lifetimes`).
+2. Aggregate the changes. Compute a result after each change, or only one result per key if the
+   batch may be merged. An empty group has the result None, which deletes the key's row.
+3. Pair each result with the previous result of its key, to form the updates.
+4. Store the last group of each changed key, and emit the updates.
+
+In batch mode (`at_end`), only `advance` computes results, at the end of the input.
+
+The state "groups" has `(accumulators, last emitted row)` per key. The row is packed into `bytes`.
+Between calls, each stored group has at least one row, and has an emitted row except in batch mode.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +23,7 @@ from itertools import compress, islice
 from typing import Any, Final
 
 import numpy as np
+import pyarrow as pa
 
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
@@ -23,18 +40,20 @@ from flowyarn.table.runtime.stateful.percentiles import running_kernel
 _GROUPS_MAX: Final = 8_192
 #: Without retractions, these aggregates never return to an earlier value.
 _MONOTONIC: Final = ("COUNT", "MIN", "MAX")
+#: The indices of the two parts of a state value.
+_ACCUMULATORS: Final = 0
+_EMITTED: Final = 1
 
 
 class GroupAggregation(BatchFunction):
-    """Maintains one row per key, with the key fields and the aggregates.
-
-    The state of a key is a pair of its group's state value and its last emitted row.
-    """
+    """Maintains one row per key, with the key fields and the aggregates."""
 
     def __init__(self, signature: Signature, aggregates: Sequence[Aggregate]) -> None:
         super().__init__(signature)
         self._aggregates = aggregates
         self.functions = [call.function for call in aggregates if call.function is not None]
+        #: Whether to emit a key whose changes in a batch cancel out. A failed attempt with other
+        #: batches may have written an intermediate result to an upsert sink.
         self._repeats_rows = signature.repeats_rows and (
             self.changes.input_has_row_kind
             or any(call.function is not None or call.name not in _MONOTONIC for call in aggregates)
@@ -57,9 +76,7 @@ class GroupAggregation(BatchFunction):
     def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
         aggregation, merges_changes = self._aggregation, self.merges_changes(rows)
         keys, row_keys = self.keys(rows)
-        states = self._state.get(keys)
-        stored_keys = np.array([key for key, state in enumerate(states) if state], np.int64)
-        stored = aggregation.unpack([state[0] for state in states if state])
+        stored, stored_keys, emitted = self._load(keys)
         groups, count = row_keys, len(keys)
         if self.changes.input_has_row_kind:
             counts = np.zeros(len(keys), np.int64)
@@ -70,7 +87,7 @@ class GroupAggregation(BatchFunction):
             rows, row_keys = rows.select(applied), row_keys[applied]
 
         lasts = last_rows(row_keys, len(keys))
-        changed_keys = np.flatnonzero(lasts >= 0)
+        changed_keys = np.flatnonzero(lasts >= 0)  # the other keys had only dropped retractions
         last_groups = groups[lasts[changed_keys]]
         emits_each = not (merges_changes or self.changes.at_end)
         if emits_each:
@@ -82,30 +99,59 @@ class GroupAggregation(BatchFunction):
         remains = merged.counts[last_groups] != 0
         remaining = merged.select(last_groups[remains])
 
-        emitted = [state and state[1] for state in states]
         befores: list[bytes | None] = []
         afters: list[bytes | None] = []
         repeats = merges_changes and self._repeats_rows
-        if not self.changes.at_end:
-            if not emits_each:
-                has_result, results = remains, aggregation.results(remaining)
-            afters = _scattered(self.output.pack(results, int(has_result.sum())), has_result)
+        if emits_each:
+            befores, afters = self._replace_results(emitted, row_keys, results, has_result)
+        elif not self.changes.at_end:
+            results = aggregation.results(remaining)
             if repeats and not remains.all():
                 new_keys = [key for key in changed_keys[~remains].tolist() if not emitted[key]]
                 for key, first_result in self._first_results(rows, row_keys, new_keys):
                     emitted[key] = first_result
-            result_keys = row_keys if emits_each else changed_keys
-            for key, row in zip(result_keys.tolist(), afters, strict=True):
-                befores.append(emitted[key])
-                emitted[key] = row
-        changed = changed_keys.tolist()
+            befores, afters = self._replace_results(emitted, changed_keys, results, remains)
+
+        self._store(keys, emitted, changed_keys.tolist(), remains, remaining)
+        yield from self.updates(self.output, befores, afters, repeats=repeats)
+
+    def _load(self, keys: list[Any]) -> tuple[Groups, Ints, list[bytes | None]]:
+        """Return the stored groups, the key of each of them, and each key's last emitted row."""
+        states = self._state.get(keys)
+        stored_keys = np.array([key for key, state in enumerate(states) if state], np.int64)
+        stored = self._aggregation.unpack([state[_ACCUMULATORS] for state in states if state])
+        return stored, stored_keys, [state and state[_EMITTED] for state in states]
+
+    def _replace_results(
+        self, emitted: list[bytes | None], keys: Ints, results: list[pa.Array], has_result: Flags
+    ) -> tuple[list[bytes | None], list[bytes | None]]:
+        """Record the new row of each of `keys` in `emitted`, and return the old and the new rows.
+
+        Args:
+            results: The rows for the positions at which `has_result` is true.
+        """
+        befores = []
+        afters = _scattered(self.output.pack(results, int(has_result.sum())), has_result)
+        for key, row in zip(keys.tolist(), afters, strict=True):
+            befores.append(emitted[key])
+            emitted[key] = row
+        return befores, afters
+
+    def _store(
+        self,
+        keys: list[Any],
+        emitted: list[bytes | None],
+        changed: list[int],
+        remains: Flags,
+        remaining: Groups,
+    ) -> None:
+        """Write the groups of the `changed` keys for which `remains` is true. Delete the others."""
         keys = [keys[key] for key in changed]
-        values = _scattered(aggregation.pack(remaining, compress(keys, remains)), remains)
+        values = _scattered(self._aggregation.pack(remaining, compress(keys, remains)), remains)
         self._state.put(
             keys,
             [value and (value, emitted[key]) for key, value in zip(changed, values, strict=True)],
         )
-        yield from self.updates(self.output, befores, afters, repeats=repeats)
 
     def _first_results(
         self, rows: Changelog, row_keys: Ints, new_keys: list[int]
@@ -132,7 +178,7 @@ class GroupAggregation(BatchFunction):
         aggregation, items, keys = self._aggregation, self._state.items(), []
         while chunk := list(islice(items, _GROUPS_MAX)):
             keys += [key for key, _ in chunk]
-            yield self._final_rows(aggregation.unpack([state[0] for _, state in chunk]))
+            yield self._final_rows(aggregation.unpack([state[_ACCUMULATORS] for _, state in chunk]))
         self._state.put(keys, [None] * len(keys))
         if not keys and not self.signature.inputs[0].keys:
             # An aggregation without GROUP BY has a result even if there are no rows.
@@ -142,6 +188,13 @@ class GroupAggregation(BatchFunction):
     def _final_rows(self, groups: Groups) -> RecordBatch:
         kinds = np.zeros(len(groups.counts), np.int8)
         return self.emitted(Changelog(self._aggregation.results(groups), kinds))
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method."""
+        stored, stored_keys, emitted = self._load([key for key, _ in self._state.items()])
+        assert (stored.counts > 0).all(), "a group without rows is stored"
+        for key in stored_keys.tolist():
+            assert (emitted[key] is None) == self.changes.at_end, "the emitted row is wrong"
 
 
 def _lifetimes(keys: Ints, signs: Ints, counts: Ints) -> tuple[Ints, Ints, int]:
@@ -156,6 +209,11 @@ def _lifetimes(keys: Ints, signs: Ints, counts: Ints) -> tuple[Ints, Ints, int]:
 
     Returns:
         The changes that apply, the group of each of them, and the number of groups.
+
+    Key 0 loses its only row, ignores the next retraction, and then starts group 2:
+
+    >>> _lifetimes(np.array([0, 0, 1, 0]), np.array([-1, -1, 1, 1]), counts=np.array([1, 0]))
+    (array([0, 2, 3]), array([0, 1, 2]), 3)
     """
     prefixes = Prefixes(keys)
     totals = counts[keys] + prefixes.sums(signs)

@@ -1,4 +1,14 @@
-"""The state that a window holds for each key, and the rows that it emits when it closes."""
+"""The state that a window holds for each key, and the rows that it emits when it closes.
+
+| Class | State value of a group |
+|---|---|
+| `Aggregates` | The accumulators, as `Aggregation.pack` returns them |
+| `TopRows` | A ranking, as `Ranking.saved` returns it |
+| `AllRows` | A list of packed rows |
+| `JoinedRows` | A pair of such lists, for the left and the right input |
+
+A large list is replaced with the `Handle` of a `StoredList`, whose rows are in a separate state.
+"""
 
 from __future__ import annotations
 
@@ -157,8 +167,8 @@ class Aggregates(WindowContents):
             if len(groups) < count:
                 merged, bounds = merged.select(groups), take(bounds, groups)
             columns = aggregation.results(merged)
-        columns[self._key_count : self._key_count] = bounds[self._start_is_key :]
-        yield columns, groups
+        window = bounds[1:] if self._start_is_key else bounds
+        yield [*columns[: self._key_count], *window, *columns[self._key_count :]], groups
 
 
 class TopRows(WindowContents):
@@ -207,11 +217,35 @@ class AllRows(WindowContents):
             yield output, groups[part]
 
 
+class _Block(NamedTuple):
+    """Unpacked rows of one input of a join, with their groups in ascending order."""
+
+    columns: list[pa.Array]
+    groups: Ints
+
+
+def _candidates(left_groups: Ints, right_groups: Ints, count: int) -> tuple[Ints, Ints]:
+    """Return the start and the length of the run of right rows in each left row's group.
+
+    >>> _candidates(np.array([0, 1, 2, 2]), right_groups=np.array([0, 0, 2]), count=3)
+    (array([0, 2, 2, 2]), array([2, 0, 1, 1]))
+    """
+    sizes = np.bincount(right_groups, minlength=count)
+    return (sizes.cumsum() - sizes)[left_groups], sizes[left_groups]
+
+
 class JoinedRows(WindowContents):
-    """Joins the rows of each group, which cannot be merged. See `RegularJoin` for the arguments."""
+    """Joins the rows of each group, which cannot be merged. See `RegularJoin` for the arguments.
+
+    The algorithm is a block nested loop join. Small groups are joined together, as one block per
+    input. A large group is joined alone, in blocks of about `_BLOCK_BYTES_MAX`. A left block emits
+    its matching pairs, and then the rows that depend on whether they had any match. The unmatched
+    right rows of an outer join follow the last left block.
+    """
 
     def __init__(self, kind: str, condition: Expression | None, zone: str) -> None:
         self._kind = kind
+        self._is_filter = kind in ("SEMI", "ANTI")
         self._condition = condition
         self._zone = zone
         self.functions = called_functions(condition)
@@ -225,8 +259,9 @@ class JoinedRows(WindowContents):
         pairs: list[Any] = [value or ([], []) for value in stored.by_group()]
         lists = [opened(self._entries, pair[side]) for pair in pairs]
         self._append(lists, stored.keys, self._sides[side].pack(rows.columns, rows.length), groups)
-        sides = lists, [pair[1 - side] for pair in pairs]
-        return list(zip(*(sides[::-1] if side else sides), strict=True))
+        if side == LEFT:
+            return [(left, right) for left, (_, right) in zip(lists, pairs, strict=True)]
+        return [(left, right) for (left, _), right in zip(pairs, lists, strict=True)]
 
     def results(self, values: list[Any], owners: Ints, bounds: list[pa.Array]) -> Results:
         sizes = [
@@ -237,8 +272,8 @@ class JoinedRows(WindowContents):
             for columns, groups in self._joined(values[part]):
                 yield columns, owners[part][groups]
 
-    def _blocks(self, side: int, values: list[Any]) -> Results:
-        """Yield the rows of an input with their groups. Only a single group has several blocks."""
+    def _blocks(self, side: int, values: list[Any]) -> Iterator[_Block]:
+        """Yield the rows of an input in at least one block. Only a single group has several."""
         if len(values) > 1:
             lists = [value[side] for value in values]
             groups = np.arange(len(lists)).repeat(list(map(len, lists)))
@@ -254,46 +289,60 @@ class JoinedRows(WindowContents):
             size += len(row)
         yield self._block(side, rows, np.zeros(len(rows), np.int64))
 
-    def _block(self, side: int, rows: list[bytes], groups: Ints) -> tuple[list[pa.Array], Ints]:
+    def _block(self, side: int, rows: list[bytes], groups: Ints) -> _Block:
         columns = self._sides[side].unpack(rows)
         if (is_valid := self._sides[side].valid_rows(rows, columns)) is None:
-            return columns, groups
-        return take(columns, np.flatnonzero(is_valid)), groups[is_valid]
+            return _Block(columns, groups)
+        return _Block(take(columns, np.flatnonzero(is_valid)), groups[is_valid])
 
     def _joined(self, values: list[Any]) -> Results:
         """Join each block of left rows with each block of right rows."""
-        is_filter, is_outer = self._kind in ("SEMI", "ANTI"), OUTER.get(self._kind, (False, False))
+        is_outer = OUTER.get(self._kind, (False, False))
+        #: The number of a right block -> whether each of its rows has had a match.
         right_matches: dict[int, Flags] = {}
-        for lefts, groups in self._blocks(LEFT, values):
-            is_wanted = non_null(lefts[self._matcher.widths[LEFT] :], len(groups))
-            is_matched = np.zeros(len(groups), np.bool_)
-            for number, (rights, owners) in enumerate(self._blocks(RIGHT, values)):
-                matches = right_matches.setdefault(number, np.zeros(len(owners), np.bool_))
-                sizes = np.bincount(owners, minlength=len(values))
-                starts, counts = (sizes.cumsum() - sizes)[groups], sizes[groups] * is_wanted
-                if is_filter and self._condition is None:
-                    counts = np.minimum(counts, 1)
-                for _, left, right in self._matcher.pairs(LEFT, lefts, rights, starts, counts):
-                    is_matched[left], matches[right] = True, True
-                    if not is_filter:
-                        yield from self._output(groups[left], (lefts, left), (rights, right))
-                if is_filter:
-                    is_wanted &= ~is_matched
-                if not is_wanted.any():
+        for left in self._blocks(LEFT, values):
+            is_matched = np.zeros(len(left.groups), np.bool_)
+            # The join keys follow the fields, and a NULL key matches no row.
+            is_searching = non_null(left.columns[self._matcher.widths[LEFT] :], len(left.groups))
+            for number, right in enumerate(self._blocks(RIGHT, values)):
+                matches = right_matches.setdefault(number, np.zeros(len(right.groups), np.bool_))
+                for left_rows, right_rows in self._pairs(left, right, is_searching, len(values)):
+                    is_matched[left_rows], matches[right_rows] = True, True
+                    if not self._is_filter:
+                        sides = (left.columns, left_rows), (right.columns, right_rows)
+                        yield from self._output(left.groups[left_rows], *sides)
+                if self._is_filter:
+                    is_searching &= ~is_matched
+                if not is_searching.any():
                     break
-            rows = np.flatnonzero(is_matched == (self._kind == "SEMI"))
-            if is_filter:
-                yield from self._output(groups[rows], (lefts, rows))
+            if self._is_filter:
+                rows = np.flatnonzero(is_matched if self._kind == "SEMI" else ~is_matched)
+                yield from self._output(left.groups[rows], (left.columns, rows))
             elif is_outer[LEFT]:
-                yield from self._output(
-                    groups[rows], (lefts, rows), (rights, np.full_like(rows, -1))
-                )
+                yield from self._unmatched(LEFT, left, right, is_matched)
         if is_outer[RIGHT]:
-            for number, (rights, owners) in enumerate(self._blocks(RIGHT, values)):
-                rows = np.flatnonzero(~right_matches.get(number, np.zeros(len(owners), np.bool_)))
-                yield from self._output(
-                    owners[rows], (lefts, np.full_like(rows, -1)), (rights, rows)
-                )
+            for number, right in enumerate(self._blocks(RIGHT, values)):
+                matches = right_matches.get(number, np.zeros(len(right.groups), np.bool_))
+                yield from self._unmatched(RIGHT, left, right, matches)
+
+    def _pairs(
+        self, left: _Block, right: _Block, is_searching: Flags, group_count: int
+    ) -> Iterator[tuple[Ints, Ints]]:
+        """Yield the left and the right positions of the matches of the left rows that search."""
+        starts, counts = _candidates(left.groups, right.groups, group_count)
+        counts *= is_searching
+        if self._is_filter and self._condition is None:
+            counts = np.minimum(counts, 1)  # any candidate decides the result
+        pairs = self._matcher.pairs(LEFT, left.columns, right.columns, starts, counts)
+        return ((left_rows, right_rows) for _, left_rows, right_rows in pairs)
+
+    def _unmatched(self, side: int, left: _Block, right: _Block, is_matched: Flags) -> Results:
+        """Pad one block's unmatched rows with NULLs. The other block only provides the types."""
+        rows = np.flatnonzero(~is_matched)
+        nulls = np.full_like(rows, -1)  # this position selects NULL
+        if side == LEFT:
+            return self._output(left.groups[rows], (left.columns, rows), (right.columns, nulls))
+        return self._output(right.groups[rows], (left.columns, nulls), (right.columns, rows))
 
     def _output(self, groups: Ints, *sides: tuple[list[pa.Array], Ints]) -> Results:
         widths = self._matcher.widths

@@ -1,7 +1,15 @@
 """Functions that collect rows by key and window, and emit a window's results when it closes.
 
 Window bounds are in local time (see `Timeline`). The *horizon* is the local time up to which all
-windows have closed: a window is open if it ends after the horizon.
+windows have closed: a window is open if it ends after the horizon. A batch can span
+several watermarks, so each row has the horizon at its arrival, which decides whether it is late.
+
+`process` adds rows to the state, and `advance` emits and deletes the windows that have closed. A
+*group* is a key in a window or in a slice. `WindowContents` defines the state value of a group,
+such as accumulators or rows. A large value refers to *collections* in a separate state, which are
+deleted only after the value's last result has been emitted.
+
+`AlignedWindows` and `SessionWindows` each describe their algorithm, state layout and invariants.
 """
 
 from __future__ import annotations
@@ -10,8 +18,8 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import deepcopy
 from dataclasses import dataclass
-from itertools import chain, compress, islice, repeat
-from operator import is_not
+from itertools import chain, compress, islice, pairwise, repeat
+from operator import attrgetter, is_not, itemgetter
 from typing import Any, Final
 
 import numpy as np
@@ -57,6 +65,11 @@ _SLICE: Final = "windows"
 
 #: A key in a window that has closed: the window's start and end, and the key's state values.
 Closed = tuple[int, int, Sequence[Any]]
+#: A session's start, end and state value. Savepoints contain these plain tuples.
+StoredSession = tuple[int, int, Any]
+#: Returns the end of a `Closed` or a `StoredSession`.
+_end_of: Final = itemgetter(1)
+_session_end: Final = attrgetter("end")
 
 
 class WindowFunction(BatchFunction):
@@ -149,19 +162,73 @@ def _stored(values: list[Any], keys: list[Any]) -> Stored:
 class _Part:
     """Rows of a slice that belong to its windows from the one that ends at `next_end` on."""
 
-    table: WindowTable
+    name: str
+    slice_end: int
     next_end: int
+
+    @property
+    def table(self) -> WindowTable:
+        return self.name, self.slice_end
+
+
+def _first_open_ends(first_ends: Ints, horizons: Ints, step_ms: int) -> Ints:
+    """Return the first of `first_end`, `first_end + step_ms` and so on after each horizon.
+
+    >>> _first_open_ends(np.array([20, 20, 20]), np.array([5, 20, 39]), step_ms=10).tolist()
+    [20, 30, 40]
+    """
+    closed_counts: Ints = np.maximum((horizons - first_ends) // step_ms + 1, 0)
+    return first_ends + closed_counts * step_ms
+
+
+def _groups_by_table(tables: Ints, row_keys: Ints, keys: list[Any]) -> tuple[Ints, list[list[Any]]]:
+    """Number the rows' distinct pairs of a table and a key, table by table.
+
+    Returns:
+        The group of each row, and the keys of each table in the order of their groups.
+
+    >>> _groups_by_table(np.array([0, 1, 0, 1]), np.array([0, 0, 1, 0]), ["a", "b"])
+    (array([0, 2, 1, 2]), [['a', 'b'], ['a']])
+    """
+    groups, firsts = group_ids([column_of(tables), column_of(row_keys)], len(tables))
+    order = tables[firsts].argsort(kind="stable")
+    new_numbers, firsts = order.argsort(), firsts[order]
+    by_table = np.split(row_keys[firsts], np.bincount(tables[firsts]).cumsum()[:-1])
+    return new_numbers[groups], [list(map(keys.__getitem__, part.tolist())) for part in by_table]
 
 
 class AlignedWindows(WindowFunction):
-    """Windows that end at the same time for all keys, with one state table per slice.
+    """Windows that end at the same time for all keys, and therefore need no timers.
 
-    A row that arrives after some of its windows have closed counts only toward the others. The
-    name of a table therefore records the next window that it belongs to, unless that is the first
-    window of its slice. No window is emitted twice, even if the watermark is lost in a restore.
+    Time is divided into *slices*, so that each window consists of whole slices (Li et al., "No
+    pane, no gain", 2005). A row is added to one slice, and a closing window merges its slices.
+
+    A row that arrives after some of its windows have closed counts only toward the others. A slice
+    therefore consists of *parts*, each with the end of its next window. For hopping windows of size
+    30 and step 10, a row with the time 12 is in the slice that ends at 20:
+
+        horizon at arrival   ends of the row's windows   part
+        below 20             20, 30, 40                  next_end = 20
+        25                   30, 40                      next_end = 30
+        40                   none                        none, because the row is late
+
+    The next window to close consists of all parts with the least `next_end`. Each of these parts
+    then advances by one step, or is deleted after its last window.
 
     As in Flink, the first slice of a cumulating window holds its running result. Each further slice
-    is merged into it once, and late rows are added to it.
+    is merged into it once, and rows that have missed a window are added to it.
+
+    Each part is a state table from keys to values, which is identified by a name and the slice end.
+    The name is "windows" if `next_end` is the slice's first window, and otherwise
+    "windows/<serial number>/<next_end>". The serial number orders the parts of a slice. `start`
+    restores the parts from these names, so no part is emitted twice for a window, even if the
+    watermark is lost in a restore.
+
+    Invariants between calls:
+
+    1. Each state table is a part of its slice, and its name determines the part's `next_end`.
+    2. A part's `next_end` is the end of a window that contains the slice.
+    3. `_next_end` is the least `next_end` of all parts, or None if there is no part.
 
     Args:
         windows: The tumbling, hopping or cumulating windows to assign. If None, the rows have
@@ -181,18 +248,36 @@ class AlignedWindows(WindowFunction):
         super().start(state, runtime_context)
         #: The end of each slice -> its parts, oldest first.
         self._slices: dict[int, list[_Part]] = {}
-        self._serial = 0
-        tables = []
-        for name, end in state.window_tables():
-            serial, next_end = map(int, name.split("/")[1:] or (0, self._window_ends(end)[0]))
-            tables.append((serial, next_end, name, end))
-        for self._serial, next_end, name, end in sorted(tables):
-            self._slices.setdefault(end, []).append(_Part((name, end), next_end))
-        self._next_end = min([next_end for _, next_end, _, _ in tables], default=None)
+        tables = sorted(
+            (*self._parsed(name, end), name, end) for name, end in state.window_tables()
+        )
+        for _, next_end, name, end in tables:
+            self._slices.setdefault(end, []).append(_Part(name, end, next_end))
+        self._serial = max([serial for serial, *_ in tables], default=0)
+        self._next_end = self._least_next_end()
         if self._cumulates:  # version 0.1.0 kept all slices, and subtasks may have been merged
-            parts = [part for end in sorted(self._slices) for part in self._slices[end]]
-            for end in {part.next_end for part in parts if part.next_end > part.table[1]}:
-                self._cumulate([part for part in parts if part.table[1] < part.next_end == end])
+            parts = self._parts(sorted(self._slices))
+            emitted = [part for part in parts if part.slice_end < part.next_end]
+            for end in {part.next_end for part in emitted}:
+                self._cumulate([part for part in emitted if part.next_end == end])
+
+    def _new_name(self, next_end: int) -> str:
+        self._serial += 1
+        return f"{_SLICE}/{self._serial}/{next_end}"
+
+    def _parsed(self, name: str, end: int) -> tuple[int, int]:
+        """Return the serial number and the `next_end` of a table."""
+        if name == _SLICE:
+            first_end, _ = self._window_ends(end)
+            return 0, first_end
+        _, serial, next_end = name.split("/")
+        return int(serial), int(next_end)
+
+    def _parts(self, slice_ends: Iterable[int]) -> list[_Part]:
+        return [part for end in slice_ends for part in self._slices.get(end, ())]
+
+    def _least_next_end(self) -> int | None:
+        return min([part.next_end for part in self._parts(self._slices)], default=None)
 
     def _first_slice(self, ends: Any) -> Any:
         """Return the end of the first slice of the cumulating windows that end at `ends`."""
@@ -203,8 +288,8 @@ class AlignedWindows(WindowFunction):
         """Merge the parts of one cumulating window into its first slice."""
         contents, next_end = self.contents, parts[0].next_end
         assert isinstance(contents, Aggregates), "only aggregations assign windows"
-        if parts[0].table[1] != (end := self._first_slice(next_end)):
-            parts = [_Part((self._name(next_end), end), next_end), *parts]
+        if parts[0].slice_end != (end := self._first_slice(next_end)):
+            parts = [_Part(self._new_name(next_end), end, next_end), *parts]
             self._slices.setdefault(end, []).insert(0, parts[0])
         running = self.state.window(parts[0].table)
         for part in parts[1:]:
@@ -226,11 +311,12 @@ class AlignedWindows(WindowFunction):
 
     def _drop(self, part: _Part) -> None:
         self.state.drop_window(part.table)
-        self._slices[part.table[1]].remove(part)
-        if not self._slices[part.table[1]]:
-            del self._slices[part.table[1]]
+        self._slices[part.slice_end].remove(part)
+        if not self._slices[part.slice_end]:
+            del self._slices[part.slice_end]
 
     def _window_ends(self, end: Any) -> tuple[Any, Any]:
+        """Return the ends of the first and the last window of a slice, or of an array of slices."""
         return (end, end) if self._windows is None else first_and_last_end(self._windows, end)
 
     def slice_ends(self, rows: Changelog) -> pa.Array:
@@ -248,18 +334,17 @@ class AlignedWindows(WindowFunction):
         ends: Ints = horizons if self._windows is None else slice_end(self._windows, horizons)
         return ends
 
-    def _name(self, next_end: int) -> str:
-        self._serial += 1
-        return f"{_SLICE}/{self._serial}/{next_end}"
-
     def _table(self, end: int, next_end: int) -> WindowTable:
         """Return the table for the rows of a slice whose first open window ends at `next_end`."""
         parts = self._slices.setdefault(end, [])
-        is_first = next_end == self._window_ends(end)[0]
+        first_end, _ = self._window_ends(end)
+        is_first = next_end == first_end
+        # Parts are merged oldest first, so only the newest part keeps rows in arrival order.
+        # The table with the plain name is the exception, because a slice can have only one.
         for part in parts if is_first else parts[-1:]:
             if part.next_end == next_end:
                 return part.table
-        parts.append(_Part((_SLICE if is_first else self._name(next_end), end), next_end))
+        parts.append(_Part(_SLICE if is_first else self._new_name(next_end), end, next_end))
         self._next_end = next_end if self._next_end is None else min(self._next_end, next_end)
         return parts[-1].table
 
@@ -290,24 +375,19 @@ class AlignedWindows(WindowFunction):
         self.late.inc(int(rows.sizes[~is_open & (first <= last)].sum()))
         accepted = np.flatnonzero(is_open)
         if len(accepted):
-            closed = np.maximum((horizons - first) // self._step_ms + 1, 0)
-            next_ends = first + closed * self._step_ms
+            next_ends = _first_open_ends(first, horizons, self._step_ms)
             if self._cumulates:
-                ends = np.where(closed > 0, self._first_slice(ends), ends)
+                ends = np.where(next_ends > first, self._first_slice(ends), ends)
             self._add(side, rows.select(accepted), ends[accepted], next_ends[accepted])
 
     def _add(self, side: int, rows: Changelog, ends: Ints, next_ends: Ints) -> None:
+        """Add rows to their parts, with one read and one write per table."""
         keys, row_keys = self.keys(rows, side)
         parts, firsts = group_ids([column_of(ends), column_of(next_ends)], rows.length)
         tables = list(map(self._table, ends[firsts].tolist(), next_ends[firsts].tolist()))
         groups, keys_by_table = row_keys, [keys]
         if len(tables) > 1:
-            groups, firsts = group_ids([column_of(parts), column_of(row_keys)], rows.length)
-            # Renumber the groups, so that those of each table are consecutive.
-            order = parts[firsts].argsort(kind="stable")
-            groups, firsts = order.argsort()[groups], firsts[order]
-            by_table = np.split(row_keys[firsts], np.bincount(parts[firsts]).cumsum()[:-1])
-            keys_by_table = [list(map(keys.__getitem__, part.tolist())) for part in by_table]
+            groups, keys_by_table = _groups_by_table(parts, row_keys, keys)
         accesses = list(zip(map(self.state.window, tables), keys_by_table, strict=True))
         values = list(chain.from_iterable([state.get(keys) for state, keys in accesses]))
         stored = _stored(values, list(chain.from_iterable(keys_by_table)))
@@ -327,62 +407,127 @@ class AlignedWindows(WindowFunction):
 
     def advance(self, time_ms: int) -> Iterator[RecordBatch]:
         horizon = self.horizon(time_ms)
-        closed = self._closed(horizon)
-        while self._next_end is not None and self._next_end <= horizon:
-            yield from self.results(iter(lambda: next(closed, None), None))
-
-    def _closed(self, horizon: int) -> Iterator[Closed | None]:
-        """Yield the contents of the windows up to `horizon`, and remove or rename their tables.
-
-        None means that the yielded values are about to change, so their results must be emitted.
-        """
+        if self._next_end is None or self._next_end > horizon:
+            return
         slice_ends = sorted(self._slices)
         advanced: dict[int, None] = {}
-        # The windows close in the order of their slices, and use only slices that end before them.
-        while slice_ends:
-            end = min(part.next_end for part in self._slices[slice_ends[0]])
-            candidates = slice_ends[: bisect_right(slice_ends, end)]
-            end = min(part.next_end for key in candidates for part in self._slices[key])
-            if end > horizon:
-                break
-            parts = [
-                part for key in candidates for part in self._slices[key] if part.next_end == end
-            ]
-            if self._cumulates and [part.table[1] for part in parts] != [self._first_slice(end)]:
-                yield None
+        while parts := self._next_window(slice_ends, horizon):
+            if self._must_cumulate(parts):
                 self._cumulate(parts)
-                remaining_ends = {*candidates, self._first_slice(end)} & self._slices.keys()
-                slice_ends[: len(candidates)] = sorted(remaining_ends)
-                continue
+                # The merge has removed slices up to the window's end, and may have added the first.
+                count = bisect_right(slice_ends, end := parts[0].next_end)
+                candidates = {*slice_ends[:count], self._first_slice(end)}
+                slice_ends[:count] = sorted(candidates & self._slices.keys())
+            yield from self.results(self._closed(slice_ends, horizon, advanced))
+        self._rename(self._parts(advanced))
+        self._next_end = self._least_next_end()
+
+    def _next_window(self, slice_ends: list[int], horizon: int) -> list[_Part]:
+        """Return the parts with the least `next_end`, unless their window is still open."""
+        if not slice_ends:
+            return []
+        # No window ends before its slices, so the earliest slice limits the search.
+        end_max = min(part.next_end for part in self._slices[slice_ends[0]])
+        candidates = self._parts(slice_ends[: bisect_right(slice_ends, end_max)])
+        end = min(part.next_end for part in candidates)
+        return [part for part in candidates if part.next_end == end] if end <= horizon else []
+
+    def _must_cumulate(self, parts: list[_Part]) -> bool:
+        """Return whether a cumulating window has any part other than its running result."""
+        return self._cumulates and (
+            len(parts) > 1 or parts[0].slice_end != self._first_slice(parts[0].next_end)
+        )
+
+    def _closed(
+        self, slice_ends: list[int], horizon: int, advanced: dict[int, None]
+    ) -> Iterator[Closed]:
+        """Yield the groups of the windows up to `horizon`, and advance or delete their parts.
+
+        The iteration stops before a window that needs `_cumulate`. That merge mutates values that
+        were yielded, so their results must be emitted first.
+
+        Args:
+            slice_ends: The sorted keys of `_slices`, from which deleted slices are removed.
+            advanced: An ordered set that receives the slice end of each part.
+        """
+        while (parts := self._next_window(slice_ends, horizon)) and not self._must_cumulate(parts):
+            end = parts[0].next_end
             start = end if self._windows is None else window_start(self._windows, end)
-            count = 0
+            key_count = 0
             for values in self.state.values_by_key([part.table for part in parts]):
-                count += 1
+                key_count += 1
                 yield start, end, values
             for part in parts:
                 part.next_end += self._step_ms
-                key = part.table[1]
-                advanced[key] = None
-                if part.next_end > self._window_ends(key)[1]:
-                    self._release(part.table, count)
+                advanced[part.slice_end] = None
+                _, last_end = self._window_ends(part.slice_end)
+                if part.next_end > last_end:
+                    self._release(part.table, key_count)
                     self._drop(part)
-                    if key not in self._slices:
-                        slice_ends.remove(key)
-        for part in chain.from_iterable([self._slices.get(key, ()) for key in advanced]):
-            if part.next_end != self._window_ends(part.table[1])[0]:
-                name = self._name(part.next_end)
+                    if part.slice_end not in self._slices:
+                        slice_ends.remove(part.slice_end)
+
+    def _rename(self, parts: list[_Part]) -> None:
+        """Record the `next_end` of parts in the names of their tables."""
+        for part in parts:
+            first_end, _ = self._window_ends(part.slice_end)
+            if part.next_end != first_end:
+                name = self._new_name(part.next_end)
                 self.state.rename_window(part.table, name)
-                part.table = name, part.table[1]
-        remaining = chain.from_iterable(self._slices.values())
-        self._next_end = min([part.next_end for part in remaining], default=None)
+                part.name = name
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the class docstring. Only tests call this method."""
+        parts = self._parts(self._slices)
+        tables = sorted(part.table for part in parts)
+        assert tables == sorted(self.state.window_tables()), "the parts do not match the tables"
+        for part in parts:
+            _, saved_end = self._parsed(part.name, part.slice_end)
+            assert saved_end == part.next_end, "the name of a table is stale"
+            first_end, last_end = self._window_ends(part.slice_end)
+            window_ends = range(first_end, last_end + 1, self._step_ms)
+            assert part.next_end in window_ends, "a part waits for a window without its slice"
+        assert self._next_end == self._least_next_end(), "the end of the next window is stale"
+
+
+@dataclass(slots=True)
+class _Session:
+    """A session while a batch is processed.
+
+    Attributes:
+        values: The state values of the stored sessions that were merged into this session.
+        rows: The positions of the batch's rows that belong to this session.
+    """
+
+    start: int
+    end: int
+    values: list[Any]
+    rows: list[int]
+
+    def absorb(self, others: list[_Session]) -> None:
+        for other in others:
+            self.start, self.end = min(self.start, other.start), max(self.end, other.end)
+            self.values += other.values
+            self.rows += other.rows
 
 
 class SessionWindows(WindowFunction):
     """Session windows, which close after a gap of inactivity of their key.
 
-    The state of a key is a tuple with the start, the end and the value of each open session. Many
-    sessions are in a `SortedMap` by their end instead. The key has a timer, in local time, at or
-    before the earliest end.
+    As in Flink, a row has the window from its time to its time plus the gap. That window merges
+    with all open sessions that it overlaps or touches. With a gap of 10, a row at 10 merges the
+    sessions [0, 10) and [20, 30) into [0, 30). A row is late if it finds no open session and its
+    own window has closed.
+
+    The state "sessions" has a tuple of `StoredSession`s per key. A key with many sessions has the
+    handle of a `SortedMap` from each end to its session instead. A batch reads only the sessions
+    of that tree that its rows touch.
+
+    Invariants after `advance`:
+
+    1. The sessions of a key are sorted, and neither overlap nor touch. Each lasts at least the gap.
+    2. A key has a timer, in local time, at or before its earliest end. Extending a session does not
+       move the timer. Each timer that fires registers the next timer of its key.
 
     Args:
         time: The field with the time.
@@ -406,90 +551,108 @@ class SessionWindows(WindowFunction):
         times = self.local_times(rows.columns[self._time], reached_ms).tolist()
         horizons = self.horizons(reached_ms).tolist()
         stored = self._sessions.get(keys)
-        # A session is a list of its start, its end, its stored values and its new rows.
-        sessions_by_key: list[list[list[Any]]] = []
+        sessions_by_key: list[list[_Session]] = []
         trees: dict[int, SortedMap] = {}
         for index, members in enumerate(rows_by_group(row_keys, len(keys))):
             if type(old := stored[index]) is Handle:
                 trees[index] = tree = SortedMap(self.state.entries, old)
-                old = stored[index] = self._touched(
-                    tree, {(times[row], horizons[row]) for row in members}
-                )
-            sessions = [[start, end, [value], []] for start, end, value in old or ()]
+                arrivals = {(times[row], horizons[row]) for row in members}
+                old = stored[index] = self._touched(tree, arrivals)
+            sessions = [_Session(start, end, [value], []) for start, end, value in old or ()]
             self._assign(sessions, members, times, horizons)
             sessions_by_key.append(sessions)
 
-        changed = [session for sessions in sessions_by_key for session in sessions if session[3]]
-        groups = np.full(rows.length, -1, np.int64)
-        members = list(chain.from_iterable([session[3] for session in changed]))
-        groups[members] = np.arange(len(changed)).repeat([len(session[3]) for session in changed])
-        accepted = np.flatnonzero(groups >= 0)
-        self.late.inc(rows.length - len(accepted))
+        changed = [session for sessions in sessions_by_key for session in sessions if session.rows]
         if not changed:
+            self.late.inc(rows.length)
             return iter(())
-        values = [value for session in changed for value in session[2]]
-        owners = np.arange(len(changed)).repeat([len(session[2]) for session in changed])
-        rows, groups = rows.select(accepted), groups[accepted]
-        session_keys = [keys[key] for key in row_keys[[s[3][0] for s in changed]].tolist()]
-        values = self.contents.added(Stored(values, owners, session_keys), side, rows, groups)
-        for session, value in zip(changed, values, strict=True):
-            session[2] = [value]
-        updated: list[Any] = [
-            tuple([(start, end, value) for start, end, (value,), _ in sessions]) or None
-            for sessions in sessions_by_key
-        ]
-        size_max = inline_max(self.state.entries, is_scanned=True)
-        for index, (key, old, new) in enumerate(zip(keys, stored, updated, strict=True)):
-            if new and not (old and old[0][1] <= new[0][1]):
-                self._timers.add(new[0][1], key)
-            if index in trees or (new and len(new) > size_max):
-                tree = trees.get(index) or SortedMap(self.state.entries)
-                for session in old if index in trees else ():
-                    tree.pop(session[1])
-                for session in new or ():
-                    tree.put(session[1], session)
-                updated[index] = tree.save(key)
-        self._sessions.put(keys, updated)
+        key_indices = row_keys[[session.rows[0] for session in changed]].tolist()
+        self._add(changed, [keys[index] for index in key_indices], side, rows)
+        self._store(keys, stored, sessions_by_key, trees)
         return iter(())
 
-    def _touched(self, tree: SortedMap, rows: Iterable[tuple[int, int]]) -> list[Any]:
+    def _touched(self, tree: SortedMap, rows: Iterable[tuple[int, int]]) -> list[StoredSession]:
         """Return the sessions that rows with these times and horizons can join, by end."""
         touched = {}
         for time_ms, horizon in rows:
             for session in tree.values(tree.position(max(time_ms, horizon + 1))):
-                if session[0] > time_ms + self._gap_ms:
+                start, end, _ = session
+                if start > time_ms + self._gap_ms:
                     break
-                touched[session[1]] = session
-        sessions = sorted(touched.values(), key=_end)
+                touched[end] = session
+        sessions = sorted(touched.values(), key=_end_of)
+        # Adding rows mutates the values, to which a running snapshot may refer.
         return deepcopy(sessions) if self.state.entries.is_shared else sessions
 
     def _assign(
-        self, sessions: list[list[Any]], rows: list[int], times: list[int], horizons: list[int]
+        self, sessions: list[_Session], rows: list[int], times: list[int], horizons: list[int]
     ) -> None:
         """Add the rows of a key to its sessions, which are ordered by end, unless they are late."""
         gap_ms = self._gap_ms
         for row in rows:
             start, horizon = times[row], horizons[row]
             end = start + gap_ms
-            if sessions and (last := sessions[-1])[0] <= start <= last[1] > horizon:
-                last[3].append(row)
-                if end > last[1]:
-                    last[1] = end
+            # Most rows extend the last session, which needs no search.
+            if (
+                sessions
+                and (last := sessions[-1]).end > horizon
+                and last.start <= start <= last.end
+            ):
+                last.rows.append(row)
+                if end > last.end:
+                    last.end = end
                 continue
-            # A session that had closed when the row arrived is emitted after this batch.
-            first = bisect_right(sessions, max(start - 1, horizon), key=_end)
-            stop = first
-            while stop < len(sessions) and sessions[stop][0] <= end:
+            # The row touches `sessions[first:stop]`. A session that had closed when the row arrived
+            # is skipped, and is emitted after this batch.
+            stop = first = bisect_right(sessions, max(start - 1, horizon), key=_session_end)
+            while stop < len(sessions) and sessions[stop].start <= end:
                 stop += 1
-            if stop == first and end <= horizon:
-                continue
-            added: list[Any] = [start, end, [], [row]]
-            merged, *others = [*sessions[first:stop], added]
-            for session in others:
-                merged[:2] = min(merged[0], session[0]), max(merged[1], session[1])
-                merged[2] += session[2]
-                merged[3] += session[3]
-            sessions[first:stop] = [merged]
+            window = _Session(start, end, [], [row])
+            if first < stop:
+                sessions[first].absorb([*sessions[first + 1 : stop], window])
+                del sessions[first + 1 : stop]
+            elif end > horizon:
+                sessions.insert(first, window)
+
+    def _add(self, sessions: list[_Session], keys: list[Any], side: int, rows: Changelog) -> None:
+        """Combine each session's values and rows into one value. The other rows count as late."""
+        session_ids = np.arange(len(sessions))
+        members = [session.rows for session in sessions]
+        groups = np.full(rows.length, -1, np.int64)
+        groups[list(chain.from_iterable(members))] = session_ids.repeat(list(map(len, members)))
+        accepted = np.flatnonzero(groups >= 0)
+        self.late.inc(rows.length - len(accepted))
+        values = [value for session in sessions for value in session.values]
+        owners = session_ids.repeat([len(session.values) for session in sessions])
+        stored = Stored(values, owners, keys)
+        values = self.contents.added(stored, side, rows.select(accepted), groups[accepted])
+        for session, value in zip(sessions, values, strict=True):
+            session.values = [value]
+
+    def _store(
+        self,
+        keys: list[Any],
+        loaded: list[Any],
+        sessions_by_key: list[list[_Session]],
+        trees: dict[int, SortedMap],
+    ) -> None:
+        """Replace the `loaded` sessions of each key, and add a timer if the first ends earlier."""
+        updated: list[Any] = [
+            tuple([(session.start, session.end, session.values[0]) for session in sessions]) or None
+            for sessions in sessions_by_key
+        ]
+        size_max = inline_max(self.state.entries, is_scanned=True)
+        for index, (key, old, new) in enumerate(zip(keys, loaded, sessions_by_key, strict=True)):
+            if new and (not old or new[0].end < _end_of(old[0])):
+                self._timers.add(new[0].end, key)
+            if index in trees or len(new) > size_max:
+                tree = trees.get(index) or SortedMap(self.state.entries)
+                for session in old if index in trees else ():
+                    tree.pop(_end_of(session))
+                for session in updated[index] or ():
+                    tree.put(_end_of(session), session)
+                updated[index] = tree.save(key)
+        self._sessions.put(keys, updated)
 
     def next_due_ms(self) -> int | None:
         end = self._timers.next_ms()
@@ -502,7 +665,7 @@ class SessionWindows(WindowFunction):
         """Yield and remove the sessions up to `horizon`."""
         large = self.state.entries.owners
         while timers := list(islice(self._timers.due(horizon), _GROUPS_MAX)):
-            keys = list(dict.fromkeys([timer[1] for timer in timers]))
+            keys = list(dict.fromkeys([key for _, key, _ in timers]))
             closed: list[Closed] = []
             remaining = []
             for key, sessions in zip(keys, self._sessions.get(keys), strict=True):
@@ -512,25 +675,34 @@ class SessionWindows(WindowFunction):
                 if key in large:
                     self.released += ended
             self._sessions.put(keys, remaining)
-            yield from sorted(closed, key=_end)
+            yield from sorted(closed, key=_end_of)
 
     def _split(self, key: Any, sessions: Any, horizon: int) -> tuple[Sequence[Any], Any]:
         """Return closed sessions of a key and its remaining state, and register the next timer."""
         if type(sessions) is not Handle:
-            if (count := bisect_right(sessions, horizon, key=_end)) < len(sessions):
-                self._timers.add(sessions[count][1], key)
+            if (count := bisect_right(sessions, horizon, key=_end_of)) < len(sessions):
+                self._timers.add(_end_of(sessions[count]), key)
             return sessions[:count], sessions[count:] or None
         tree = SortedMap(self.state.entries, sessions)
         ended = list(islice(tree.values(), min(tree.position(horizon + 1), _GROUPS_MAX)))
         for session in ended:
-            tree.pop(session[1])
+            tree.pop(_end_of(session))
         if not tree:
             drop_collections(self.state.entries, [tree.save(key)])
             return ended, None
-        self._timers.add(tree.item(0)[0], key)
+        next_end, _ = tree.item(0)
+        self._timers.add(next_end, key)
         return ended, tree.save(key)
 
-
-def _end(session: Sequence[Any]) -> int:
-    end: int = session[1]
-    return end
+    def check_invariants(self) -> None:
+        """Assert the invariants of the class docstring. Only the earliest timer is visible."""
+        timer_ms = self._timers.next_ms()
+        for _, sessions in list(self._sessions.items()):
+            if type(sessions) is Handle:
+                tree = SortedMap(self.state.entries, sessions)
+                tree.check_invariants()
+                sessions = list(tree.values())
+            assert all(end - start >= self._gap_ms for start, end, _ in sessions), "short session"
+            for (_, end, _), (next_start, _, _) in pairwise(sessions):
+                assert end < next_start, "two sessions were not merged"
+            assert timer_ms is not None and timer_ms <= _end_of(sessions[0]), "a timer is missing"

@@ -236,8 +236,8 @@ def _unknown_rows_cancel_matches() -> AbstractContextManager[Any]:
     count_copies = JoinRows._count_copies
 
     def all_known(*arguments: Any) -> Any:
-        copies, is_unknown, is_lasting = count_copies(*arguments)
-        return copies, is_unknown & False, is_lasting
+        copies, is_unknown, is_written = count_copies(*arguments)
+        return copies, is_unknown & False, is_written
 
     return patch.object(JoinRows, "_count_copies", all_known)
 

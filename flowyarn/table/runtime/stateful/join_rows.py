@@ -12,7 +12,7 @@ with `runs` or `parts`, and writes their new numbers of matches with `update`.
 finds no row with its bytes, it removes such a *variant*. Without a variant, it is *unknown* and
 removes nothing. The search for variants scans the key. A large key then gets an *index* from the
 hashes of its rows' canonical forms to the rows. The indexes retain deleted and expired rows, so
-they are all dropped when they may have doubled in size.
+they are all dropped once more rows have been written, to any key, than they initially contained.
 
 **Invariants** between batches:
 
@@ -51,7 +51,8 @@ _COPIES_MASK: Final = 2**_COPIES_BITS - 1
 def _state_values(copies: Ints, matches: Ints) -> Ints:
     """Combine both numbers of each row. Writing the value 0 deletes a row.
 
-    The number of matches can be negative, because `KeyFilter` stores it relative to an offset.
+    The number of matches can be negative, because SEMI and ANTI joins can store it relative to an
+    offset per key (`key_filter.py`).
 
     >>> values = _state_values(copies=np.array([2, 1]), matches=np.array([3, -1]))
     >>> hex(values[0]), _copies(values).tolist(), _matches(values).tolist()
@@ -79,7 +80,8 @@ class Changes(NamedTuple):
         packed: The bytes of each row, or of the variant that it retracts.
         copies: The number of copies of each row after its change.
         is_unknown: Whether each change retracts a row that was never added or has expired.
-        is_lasting: Whether each row exists before or after the batch, and must be written.
+        is_written: Whether `apply` writes each change. It can skip unknown retractions, and rows
+            that exist neither before nor after the batch.
         matches: The number of matches of each row, which the join computes.
     """
 
@@ -91,7 +93,7 @@ class Changes(NamedTuple):
     packed: list[bytes]
     copies: Ints
     is_unknown: Flags
-    is_lasting: Flags
+    is_written: Flags
     matches: Ints
 
 
@@ -105,7 +107,8 @@ class Stored(NamedTuple):
         keys: The position of each row's key.
         starts: The first row of each key of the batch.
         sizes: The number of rows of each key of the batch.
-        expires_ms: The time at which the first of the rows expires, or infinity.
+        expires_ms: The time at which the first of the rows expires, or infinity. `look_up` does not
+            know that time, and reports 0.
     """
 
     rows: list[bytes]
@@ -147,7 +150,8 @@ class JoinRows:
         self._entries = entries
         self._indexes: dict[Any, Address] = {}
         self._rows_until_drop = 0
-        # Hashes differ between processes, so a restored index is useless.
+        # Hashes differ between processes, so a restored index is useless. A regular join stores
+        # nothing else in `entries`, and creates both inputs before either builds an index.
         for key, numbers in list(entries.owners.items()):
             for number in numbers:
                 entries.drop((key, number))
@@ -159,7 +163,7 @@ class JoinRows:
         packed = self._layout.pack(rows.columns, rows.length)
         can_match = np.empty(len(keys), np.bool_)
         can_match[groups] = non_null([rows.columns[n] for n in self._key_fields], rows.length)
-        counts = self._count_copies(row_keys, packed, rows.signs)
+        counts = self._count_copies(row_keys, packed, rows.signs)  # puts variants into `packed`
         matches = np.zeros(rows.length, np.int64)
         return Changes(rows, keys, groups, can_match, row_keys, packed, *counts, matches)
 
@@ -167,9 +171,9 @@ class JoinRows:
         """Store the rows of a batch with their numbers of matches. A row's last change wins."""
         keys, packed = changes.row_keys, changes.packed
         values = _state_values(changes.copies, matches * (changes.copies > 0))
-        if not changes.is_lasting.all():
-            lasts, values = changes.is_lasting.tolist(), values[changes.is_lasting]
-            keys, packed = list(compress(keys, lasts)), list(compress(packed, lasts))
+        if not changes.is_written.all():
+            written, values = changes.is_written.tolist(), values[changes.is_written]
+            keys, packed = list(compress(keys, written)), list(compress(packed, written))
         self.maps.put(keys, packed, values.tolist())
         if self._indexes:
             self._update_indexes(compress(zip(keys, packed, strict=True), values.tolist()))
@@ -239,6 +243,8 @@ class JoinRows:
             sizes=sizes,
             expires_ms=chunk.expires_ms,
         )
+        # A row for which an upstream filter has raised is stored with a deferred error. The row is
+        # invalid if the job was since restored without that filter, which the row has never passed.
         is_valid = self._layout.valid_rows(stored.rows, stored.columns)
         return stored if is_valid is None else stored.select(is_valid)
 
@@ -247,18 +253,18 @@ class JoinRows:
     def _count_copies(
         self, keys: list[Any], rows: list[bytes], signs: Ints
     ) -> tuple[Ints, Flags, Flags]:
-        """Return `copies`, `is_unknown` and `is_lasting` of `Changes`.
+        """Return `copies`, `is_unknown` and `is_written` of `Changes`.
 
         The copies are running sums of the signs. With one stored copy of a, the changes +a, +b, -a
-        and -b result in 2, 1, 1 and 0 copies, and b is not lasting. A negative sum shows that a
-        retraction has found no row with its bytes.
+        and -b result in 2, 1, 1 and 0 copies, and b is not written. A negative sum shows that a
+        retraction has found no row with its bytes. Its variant then replaces it in `rows`.
         """
         stored = _copies(np.array(self.maps.get(keys, rows), np.int64))
         ids, firsts = group_ids([pa.array(rows, pa.binary())], len(rows))
         copies = stored + (signs if len(firsts) == len(rows) else Prefixes(ids).sums(signs))
         if copies.min() >= 0:
-            is_lasting = (stored > 0) | (copies[last_rows(ids, len(firsts))] > 0)[ids]
-            return copies, np.zeros(len(rows), np.bool_), is_lasting
+            is_written = (stored > 0) | (copies[last_rows(ids, len(firsts))] > 0)[ids]
+            return copies, np.zeros(len(rows), np.bool_), is_written
         return self._count_row_by_row(keys, rows, signs, stored, np.flatnonzero(copies < 0))
 
     def _count_row_by_row(
@@ -266,7 +272,7 @@ class JoinRows:
     ) -> tuple[Ints, Flags, Flags]:
         """Like `_count_copies`, and replace retracted `rows` with the variants that they remove.
 
-        All changes except the unknown retractions count as lasting.
+        All changes except the unknown retractions are written.
         """
         counts, totals = dict(zip(rows, stored.tolist(), strict=True)), []
         variants = self._variants(keys, rows, missing.tolist(), counts)

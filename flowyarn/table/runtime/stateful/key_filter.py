@@ -2,8 +2,9 @@
 
 A left row matches all right rows of its key, so it can enter or leave the result only when their
 *total* is zero. Other right changes do not read the left rows. They accumulate in the key's
-*offset*, which is missing from the stored numbers of matches until the left rows are next written.
-A right change that moves the total from or to zero is a *flip*. For a key with one left row:
+*offset*, which is missing from the stored numbers of matches of its left rows. A right change that
+moves the total from or to zero is a *flip*. A batch with a flip rewrites all left rows of the key,
+and resets the offset. A left change stores the total minus the offset. For a key with one left row:
 
     right change   total   stored matches   offset   left row
     insertion      1       1                0        is read, and gains its first match
@@ -13,10 +14,13 @@ A right change that moves the total from or to zero is a *flip*. For a key with 
 
 With a TTL, each match must restart the TTL of the matched rows, so the general join is used. Both
 joins store their rows in `JoinRows`, so a job can switch between them on a restore. A left row may
-therefore count matches that have expired in an earlier run. Flips do not affect such a row.
+therefore count matches that have expired in an earlier run. Flips update such a row, but emit
+nothing for it. As in the general join, the output for a left change depends only on the stored
+right rows. A SEMI join thus does not emit the retraction of a row whose matches have all expired.
 
 **State.** The offsets are a value state. A total is not stored, but summed from the copies of the
-key's right rows. The totals of large keys are cached in memory.
+key's right rows. A total is cached in memory once a scan reads more than `JoinRows.small_max`
+distinct rows. It is evicted when the total, which includes copies, falls to that limit.
 
 **Invariants** between batches:
 
@@ -71,7 +75,8 @@ class _Counts(NamedTuple):
     net_steps: Ints
 
     def expired(self, left: Stored) -> Ints:
-        """Return the number of expired matches of each left row."""
+        """Return the number of expired matches of each left row, by the first invariant."""
+        # The limit of 0 only affects a row that counts too few matches, which `updated` corrects.
         counts: Ints = np.maximum(left.matches + (self.offsets - self.totals)[left.keys], 0)
         return counts
 
@@ -100,8 +105,7 @@ class KeyFilter:
         self._left, self._right = sides
         self._offsets = offsets
         self._matcher = matcher
-        #: The totals of the keys with many distinct right rows.
-        self._large_totals: dict[Any, int] = {}
+        self._cached_totals: dict[Any, int] = {}
 
     def apply_left(self, changes: Changes) -> Flags:
         """Store left changes, and return whether each row has a match."""
@@ -119,20 +123,21 @@ class KeyFilter:
         flips = _flips(counts.totals, groups, steps)
         is_read = np.zeros(len(keys), np.bool_)
         is_read[groups[flips]] = True
+        # `runs` yields chunks with the rows of whole keys, and the keys that are too large for one.
         for left, _, large in self._left.runs(keys, is_read):
             yield from self._flipped(left, counts, groups[flips], steps[flips])
             self._left.update(keys, counts.updated(left))
             for position in large:
                 # This key's left rows are read in parts. One scan per flip keeps the output order.
-                for flip in flips[groups[flips] == position].reshape(-1, 1):
+                for flip in flips[groups[flips] == position]:
                     for part in self._left.parts(keys, position):
-                        yield from self._flipped(part, counts, groups[flip], steps[flip])
+                        yield from self._flipped(part, counts, groups[[flip]], steps[[flip]])
                 for part in self._left.parts(keys, position):
                     self._left.update(keys, counts.updated(part))
         self._write_offsets(keys, counts, is_read)
-        self._right.apply(changes, 0)
-        if self._large_totals:
-            self._update_large_totals(keys, counts.totals + net_steps)
+        self._right.apply(changes, matches=0)  # only left rows count their matches
+        if self._cached_totals:
+            self._update_cached_totals(keys, counts.totals + net_steps)
 
     def offsets(self, keys: list[Any]) -> Ints:
         """Return the offset of each key."""
@@ -141,16 +146,20 @@ class KeyFilter:
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring. Only tests call this method."""
         assert all(offset for _, offset in self._offsets.items()), "an offset of 0 is stored"
-        for key, total in self._large_totals.items():
+        for key, total in self._cached_totals.items():
             copies = sum(part.copies.sum() for part in self._right.parts([key], 0))
             assert total == copies, "a cached total is wrong"
 
     def _flipped(
         self, left: Stored, counts: _Counts, groups: Ints, steps: Ints
     ) -> Iterator[Flipped]:
-        """Yield each copy of a key's left rows once per flip, given the flips' keys and steps."""
+        """Yield each copy of a key's left rows once per flip, given the flips' keys and steps.
+
+        Rows with expired matches are omitted, because their numbers of matches never reach zero.
+        """
         copies = left.copies * (counts.expired(left) == 0)
         starts, sizes = left.starts[groups], left.sizes[groups]
+        # Without a condition, the matcher needs no columns, and enumerates all pairs.
         for _, flips, rows in self._matcher.pairs(RIGHT, (), (), starts, sizes):
             repeats = copies[rows]
             yield Flipped(left.columns, rows.repeat(repeats), (steps[flips] > 0).repeat(repeats))
@@ -161,20 +170,20 @@ class KeyFilter:
         values = [offset or None for offset in offsets[is_changed].tolist()]
         self._offsets.put(list(compress(keys, is_changed.tolist())), values)
 
-    def _update_large_totals(self, keys: list[Any], totals: Ints) -> None:
+    def _update_cached_totals(self, keys: list[Any], totals: Ints) -> None:
         for key, total in zip(keys, totals, strict=True):
-            if self._large_totals.pop(key, 0) and total > self._right.small_max:
-                self._large_totals[key] = int(total)
+            if self._cached_totals.pop(key, 0) and total > self._right.small_max:
+                self._cached_totals[key] = int(total)
 
     def _totals(self, changes: Changes) -> Ints:
         """Return the number of right rows that match each key."""
         keys = changes.keys
         totals, sizes = np.zeros(len(keys), np.int64), np.zeros(len(keys), np.int64)
-        if self._large_totals:
-            totals[:] = [self._large_totals.get(key, 0) for key in keys]
+        if self._cached_totals:
+            totals[:] = [self._cached_totals.get(key, 0) for key in keys]
         for right in self._right.scan(keys, changes.can_match & (totals == 0)):
             np.add.at(totals, right.keys, right.copies)
             sizes += right.sizes
         for position in np.flatnonzero(sizes > self._right.small_max).tolist():
-            self._large_totals[keys[position]] = int(totals[position])
+            self._cached_totals[keys[position]] = int(totals[position])
         return totals

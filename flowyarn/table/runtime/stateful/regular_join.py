@@ -16,12 +16,22 @@ their numbers of matches change, and these are running sums. `_match` therefore 
 with arrays, in the order in which row-by-row processing would emit it.
 
 The other rows are read in *chunks* of limited size. If a batch needs several chunks, the order is
-kept only within each key. `_join_large` handles a key that alone exceeds a chunk. An insert-only
-inner equi-join then keeps only the order of each row's matches.
+kept only within each key. `_join_large` handles a *large* key, which alone exceeds a chunk. An
+insert-only inner equi-join then keeps only the order of each row's matches.
 
 **TTL.** Rows expire without output, and remain in the numbers of matches of the other rows. A
-retraction is *unknown* if its row is not stored. As in Flink, it is still joined. However, it
-decrements a number of matches only if that number includes an expired row (`_expired_matches`).
+retraction is *unknown* if its row is not stored. As in Flink, it still retracts its joined rows.
+A currently padded other row has none. It decrements a number of matches only if that number
+includes an expired row. A row with 5 matches, of which 3 are stored, has 2 *expired matches*.
+
+**Cache.** Counting a row's expired matches scans its key in the opposite input. `_expired_cache`
+retains the results of long scans in memory. A cached number is exact until the first scanned row
+expires, and is a lower bound afterward. Any entry can be evicted.
+
+1. `_expired_matches` uses an entry if it is exact, or suffices for all unknown retractions.
+2. Otherwise, `_count_expired` scans the key, and reserves an entry.
+3. `_steps` uses up expired matches, and `_cache_remaining` writes the remainder to the entry.
+4. `_join` evicts the entry when the row itself changes, because its matches are then recounted.
 
 **State.** "left" and "right" map each key to its distinct rows, each with its numbers of copies and
 matches (`JoinRows`). `KeyFilter` runs a SEMI or ANTI join that has no condition and no TTL. Its
@@ -30,8 +40,8 @@ state "offsets" has a number per key that must be added to the matches of the ke
 **Invariants** between batches:
 
 - A stored row has at least one copy.
-- The number of matches of a counted row is the total of the copies of the stored rows that match
-  it, plus its expired matches. It is never less than that total.
+- The number of matches of a counted row, including any offset, is the total of the copies of the
+  stored rows that match it, plus its expired matches. It is never less than that total.
 """
 
 from __future__ import annotations
@@ -137,9 +147,8 @@ class RegularJoin(BatchFunction):
             JoinRows(source, state.maps(name, ttl_ms), state.entries)
             for source, name, ttl_ms in zip(inputs, ("left", "right"), self._ttls_ms, strict=True)
         ]
-        #: For the rows of each input that match a large key, a lower bound on the number of their
-        #: expired matches, and the time until which the bound is exact.
-        self._expired: list[dict[bytes, tuple[int, float]]] = [{}, {}]
+        #: For each input, packed row -> (expired matches, the time until which that is exact).
+        self._expired_cache: list[dict[bytes, tuple[int, float]]] = [{}, {}]
         self._key_filter: KeyFilter | None = None
         if self._is_filter:
             offsets = state.values("offsets")
@@ -176,30 +185,32 @@ class RegularJoin(BatchFunction):
             for key in large:
                 yield from self._join_large(side, changes, np.flatnonzero(changes.groups == key))
         self._sides[side].apply(changes, changes.matches * self._counted[side])
-        if cache := self._expired[side]:
+        if cache := self._expired_cache[side]:
             for row in changes.packed:
                 cache.pop(row, None)
 
     def _join_large(self, side: int, changes: Changes, probes: Ints) -> Iterator[RecordBatch]:
         """Join the changes `probes` of one key whose other rows exceed a chunk.
 
-        Joining chunk by chunk could emit the new half of an update before the old half. The other
-        rows that have output are therefore gathered first, or the changes are divided.
+        Joining chunk by chunk could emit the new half of an update before the old half. Unless that
+        order is safe, the other rows that may have output are gathered into one chunk. If they do
+        not fit, the changes are halved. A single change can always be joined chunk by chunk.
         """
         state, keys, key = self._sides[1 - side], changes.keys, int(changes.groups[probes[0]])
-        is_ordered = self._can_join_by_chunk(side, probes)
-        gathered = [] if is_ordered else self._rows_with_output(side, changes, probes)
+        by_chunk = self._can_join_by_chunk(side, probes)
+        gathered = [] if by_chunk else self._rows_with_output(side, changes, probes)
         if gathered is None:
             for half in np.array_split(probes, 2):
                 yield from self._join_large(side, changes, half)
             return
-        if is_ordered or self._is_filter:
+        if by_chunk or self._is_filter:
             # A SEMI or ANTI join must also count the matches of the rows that have no output.
             deferred = set(gathered)
             for part in state.parts(keys, key):
                 if deferred:
                     part = part.select(np.array([row not in deferred for row in part.rows]))
                 yield from self._match(side, changes, probes, part, is_last=False)
+        # Even without gathered rows, this last call pads the probes that have found no match.
         yield from self._match(side, changes, probes, state.look_up(keys, key, gathered))
 
     def _can_join_by_chunk(self, side: int, probes: Ints) -> bool:
@@ -207,26 +218,28 @@ class RegularJoin(BatchFunction):
         if len(probes) == 1 or (self._is_filter and side == LEFT):
             return True
         is_insert_only = self._kind == "INNER" and not self.changes.output_has_row_kind
-        # With a condition, an earlier change could have the last match and win in an upsert.
+        # An upsert sink retains the last row per primary key. With a condition, probe 1 could match
+        # only in chunk 2, and probe 2 only in chunk 1. The older probe would overwrite the newer.
         return is_insert_only and self._condition is None
 
     def _rows_with_output(self, side: int, changes: Changes, probes: Ints) -> list[bytes] | None:
         """Return the other rows of one key that may have output, or None if they exceed a chunk."""
         if self._condition is None:
-            return None
+            return None  # all rows match, and the key is large
         state, groups = self._sides[1 - side], changes.groups[probes]
         rows = changes.rows.select(probes)
         signs = rows.signs
         gathered: list[bytes] = []
         for part in state.parts(changes.keys, int(groups[0])):
-            has_output = np.zeros(len(part.rows), np.bool_)
+            has_output, matches = np.zeros(len(part.rows), np.bool_), part.matches.copy()
             for _, probe, other in self._matcher.pairs(
                 side, rows.columns, part.columns, part.starts[groups], part.sizes[groups]
             ):
                 if self._is_filter:
                     # An insertion can flip a row with 0 matches, and a retraction a row with 1.
-                    before = _running(part.matches, other, signs[probe])
-                    other = other[before <= (signs[probe] < 0)]
+                    # Unlike steps, signs count all unknown retractions, so this is a lower bound.
+                    before = _add_running(matches, other, signs[probe])
+                    other = other[before <= np.where(signs[probe] < 0, 1, 0)]
                 has_output[other] = True
             gathered += compress(part.rows, has_output.tolist())
             if not state.maps.fits_chunk(gathered):
@@ -238,12 +251,15 @@ class RegularJoin(BatchFunction):
     ) -> Iterator[RecordBatch]:
         """Join the changes `probes` with stored rows, and update the numbers of matches of both.
 
+        `changes.matches` and `others.matches` change in place. Only `others` is written to state.
+
         Args:
             is_last: Whether these changes meet no further rows, so that they can be padded.
         """
         rows, groups = changes.rows.select(probes), changes.groups[probes]
         signs, is_unknown, matches = rows.signs, changes.is_unknown[probes], changes.matches[probes]
-        may_cancel = self._counted[1 - side] and self._ttls_ms[side] and is_unknown.any()
+        counts_others = self._counted[1 - side]
+        may_cancel = counts_others and self._ttls_ms[side] and is_unknown.any()
         expired = np.zeros(len(others.rows), np.int64)
         if may_cancel:
             expired = self._expired_matches(side, changes, probes, others)
@@ -254,7 +270,7 @@ class RegularJoin(BatchFunction):
             np.add.at(matches, probe, others.copies[other])
             steps = _steps(signs[probe], is_unknown[probe], other, expired)
             is_matched[other[steps != 0]] = True
-            before = _running(others.matches, other, steps) if self._counted[1 - side] else steps
+            before = _add_running(others.matches, other, steps) if counts_others else steps
             pairs = _Pairs(probe, other, steps, before)
             if not self._is_filter:
                 joined, causes = _joined(pairs, signs, others.copies, self._outer[1 - side])
@@ -269,9 +285,14 @@ class RegularJoin(BatchFunction):
             elif side == RIGHT:
                 yield from self._flipped_left_rows(pairs, others)
         changes.matches[probes] = matches
-        if self._counted[1 - side] or self._ttls_ms[1 - side]:  # a write also restarts the TTL
+        if counts_others or self._ttls_ms[1 - side]:  # a write also restarts the TTL
             self._sides[1 - side].update(changes.keys, others, is_matched)
-        if may_cancel and (cache := self._expired[1 - side]):
+        if may_cancel:
+            self._cache_remaining(side, others, expired)
+
+    def _cache_remaining(self, side: int, others: Stored, expired: Ints) -> None:
+        """Update the existing cache entries. `expired` is negative after surplus retractions."""
+        if cache := self._expired_cache[1 - side]:
             for row, count in zip(others.rows, expired.tolist(), strict=True):
                 if row in cache:
                     _, exact_until_ms = cache[row]
@@ -287,10 +308,10 @@ class RegularJoin(BatchFunction):
     def _expired_matches(self, side: int, changes: Changes, probes: Ints, others: Stored) -> Ints:
         """Return how many of the counted matches of each row in `others` have expired.
 
-        A row that counts 5 matches, of which 3 are still stored, has 2 expired matches. A cached
-        number may be too low if the unknown retractions among `probes` cannot use it up.
+        Each unknown retraction uses up at most one. If `probes` has 3 for a key, any number from 3
+        on results in the same steps, so such a lower bound is returned without a scan.
         """
-        cache, now_ms = self._expired[1 - side], self._sides[side].maps.now_ms()
+        cache, now_ms = self._expired_cache[1 - side], self._sides[side].maps.now_ms()
         unknown = probes[changes.is_unknown[probes]]
         needed = np.bincount(changes.groups[unknown], minlength=len(changes.keys))[others.keys]
         cached = [cache.get(row, (0, -inf)) for row in others.rows]
@@ -302,14 +323,16 @@ class RegularJoin(BatchFunction):
         return expired
 
     def _count_expired(self, side: int, changes: Changes, probes: Ints, stale: Stored) -> Ints:
-        """Scan the input `side`, and subtract its rows from the numbers of matches of `stale`."""
-        state, cache = self._sides[side], self._expired[1 - side]
-        counts, sizes, exact_until_ms = stale.matches, np.zeros(len(changes.keys), np.int64), inf
+        """Return the numbers of matches of `stale`, minus the matching rows of the input `side`."""
+        state, cache = self._sides[side], self._expired_cache[1 - side]
+        counts = stale.matches.copy()
+        sizes, exact_until_ms = np.zeros(len(changes.keys), np.int64), inf
         for part in state.scan(changes.keys, stale.sizes > 0):
             counts -= self._weights(side, part.columns, part.keys, part.copies, stale)
             sizes += part.sizes
             exact_until_ms = min(exact_until_ms, part.expires_ms)
-        # The earlier changes of a large key have been counted, but have not been stored yet.
+        # If `_join_large` has halved a key's changes, the earlier ones are counted but not stored.
+        # In all other calls, `probes` has all changes of its keys, so `earlier` is empty.
         is_earlier = (changes.groups == changes.groups[probes[0]]) & ~changes.is_unknown
         if len(earlier := np.flatnonzero(is_earlier[: probes[0]])):
             rows = changes.rows.select(earlier)
@@ -317,7 +340,7 @@ class RegularJoin(BatchFunction):
         for row in compress(stale.rows, (sizes[stale.keys] > state.small_max).tolist()):
             if len(cache) >= _CACHED_ROWS_MAX:
                 cache.clear()
-            cache[row] = 0, exact_until_ms  # `_match` stores the number that remains
+            cache[row] = 0, exact_until_ms  # `_cache_remaining` sets the number
         return counts
 
     def _weights(
@@ -381,7 +404,7 @@ def _steps(signs: Ints, is_unknown: Flags, others: Ints, expired: Ints) -> Ints:
     [1, -1, 0]
     """
     if len(unknown := np.flatnonzero(is_unknown)):
-        has_expired_match = _running(expired, others[unknown], signs[unknown]) > 0
+        has_expired_match = _add_running(expired, others[unknown], signs[unknown]) > 0
         signs[unknown[~has_expired_match]] = 0
     return signs
 
@@ -417,8 +440,9 @@ def _with_padded_others(joined: _Joined, flips: Flags) -> tuple[_Joined, Ints]:
     ([-1, 0, 1, -1], [False, True, False, True], [0, 0, 1, 1])
     """
     repeats = flips + 1
-    last_copies = repeats.cumsum() - 1
-    padded = (last_copies - joined.adds)[flips]  # the first copy of an insertion
+    second = (repeats.cumsum() - 1)[flips]  # the second position of each doubled change
+    # The padded row precedes an insertion, and follows a deletion.
+    padded = np.where(joined.adds[flips], second - 1, second)
     causes, adds = joined.probes.repeat(repeats), joined.adds.repeat(repeats)
     probes = causes.copy()
     probes[padded], adds[padded] = _NULLS, ~adds[padded]
@@ -441,11 +465,11 @@ def _with_padded_probes(joined: _Joined, causes: Ints, unmatched: Ints, signs: I
     )
 
 
-def _running(totals: Ints, indices: Ints, steps: Ints) -> Ints:
-    """Add each value to the total at its index, and return that total before each addition.
+def _add_running(totals: Ints, indices: Ints, steps: Ints) -> Ints:
+    """Add each step to the total at its index in place, and return the total before each step.
 
     >>> totals = np.array([0, 5])
-    >>> _running(totals, indices=np.array([0, 1, 0]), steps=np.array([1, -1, 1])), totals
+    >>> _add_running(totals, indices=np.array([0, 1, 0]), steps=np.array([1, -1, 1])), totals
     (array([0, 5, 1]), array([2, 4]))
     """
     before: Ints = totals[indices] + Prefixes(indices).sums(steps) - steps

@@ -14,9 +14,15 @@ and 2 for right rows:
     right, t=12    7 to 14         14           (10, 12)
     watermark 25                                (20, NULL), and all three rows are deleted
 
-An inner join in event time drops the rows whose time is less than the watermark. An outer join
-matches such rows with the unexpired rows. In processing time, a row's time is the time of its
-arrival, and the clock replaces the watermark. A row with NULL in its key is never stored.
+An inner join in event time (`_drops_late_rows`) follows the DataStream interval join. It drops the
+rows whose time is less than the watermark, its reach is at least 0, and a pair's timestamp is the
+later of its two times. An outer join matches late rows with the unexpired rows.
+
+At the watermark 15, a right row at 15 is accepted, but the left row at 10 has already expired.
+Flink's `TimeIntervalJoin` retains rows at least 1 ms longer, and emits that pair.
+
+In processing time, a row's time is the time of its arrival, and the preceding millisecond replaces
+the watermark. A row with NULL in its key is never stored.
 
 **Mini-batches.** `_join` computes the same rows for a whole mini-batch with arrays:
 
@@ -30,9 +36,10 @@ arrival, and the clock replaces the watermark. A row with NULL in its key is nev
 The base class then fires the timers. It calls `_release` for each due key, followed by `_emit`.
 A row can thus remain stored after it has expired, and step 1 excludes such rows.
 
-**State.** The value of a key is `(left rows, right rows, due_ms, last_ms, None)`. A row is a byte
-string of its time, a one-byte tag and its fields. A *bound* is a byte string that sorts after the
-rows up to a time. An empty list may be `()`. A long list is a `PagedList`, stored as a `Handle`.
+**State.** The value of a key is `(left rows, right rows, due_ms, last_ms, None)`. Joins do not use
+the last field, `KeyState.group`. A row is a byte string of its time, a one-byte tag and its fields.
+A *bound* is a byte string that sorts after the rows up to a time. An empty list may be `()`. A long
+list is a `PagedList`, stored as a `Handle`.
 
 **Invariants** between mini-batches:
 
@@ -168,9 +175,9 @@ class IntervalJoin(TimedJoin):
         self._upper_ms = [interval.upper_ms, -interval.lower_ms]
         #: For each input, the time at which a row expires, relative to the row's time.
         self._reach_ms = [max(ms, 0) if self._drops_late_rows else ms for ms in self._upper_ms]
-        #: The time for which a new row needs no timer. An inner join can delete rows late, so both
-        #: rows of a typical pair share one timer.
-        self._retention_ms = (max if kind == "INNER" else min)(self._reach_ms)
+        #: The least delay from a new row's time to its timer. An inner join can delete rows late,
+        #: so both rows of a typical pair share one timer.
+        self._timer_delay_min_ms = (max if kind == "INNER" else min)(self._reach_ms)
 
     def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
         super().start(state, runtime_context)
@@ -188,7 +195,7 @@ class IntervalJoin(TimedJoin):
     ) -> tuple[Ints, Ints, npt.ArrayLike]:
         """Return the indices, the times and the tag of the rows that are not dropped as late."""
         if not self.in_event_time:
-            return np.arange(rows.length), reached_ms + 1, 0
+            return np.arange(rows.length), reached_ms + 1, 0  # the time of arrival
         times_ms = event_times(rows.columns[self._times[side]], "an interval join")
         if not self._drops_late_rows:
             return np.arange(rows.length), times_ms, 0
@@ -259,7 +266,8 @@ class IntervalJoin(TimedJoin):
     def _selection(self, side: int, rows: _Rows, indices: Ints) -> tuple[Selection, Flags]:
         """Unpack the rows at `indices`, each only once, and return whether they are valid.
 
-        A row is invalid if a filter has failed for it, and an upgrade has replaced that filter.
+        A row for which an upstream filter has raised is stored with a deferred error. The row is
+        invalid if the job was since restored without that filter, which the row has never passed.
         """
         distinct, positions = _distinct_indices(indices, len(rows.packed))
         columns, is_valid = self._unpacked(side, picked(rows.packed, distinct))
@@ -287,12 +295,12 @@ class IntervalJoin(TimedJoin):
     def _insert(
         self, states: _Keys, rows: list[bytes], times_ms: Ints, sides: Ints, groups: Ints
     ) -> None:
-        """Add rows, write all keys, and register a timer for each key that is now due earlier."""
+        """Add rows, write the keys that have rows, and add timers for those now due earlier."""
         left, right = states.saved_with(rows, times_ms, states.list_ids(sides, groups))
         keys, due_ms, last_ms = states.keys, states.due_ms.copy(), states.last_ms
         expiries_ms = times_ms + np.array(self._reach_ms)[sides]
         np.maximum.at(last_ms, groups, expiries_ms)
-        np.minimum.at(due_ms, groups, np.maximum(expiries_ms, times_ms + self._retention_ms))
+        np.minimum.at(due_ms, groups, np.maximum(expiries_ms, times_ms + self._timer_delay_min_ms))
         due_times, has_rows = due_ms.tolist(), (due_ms < MAX_WATERMARK).tolist()
         values = zip(left, right, due_times, last_ms.tolist(), repeat(None))
         self._values.put(list(compress(keys, has_rows)), list(compress(values, has_rows)))
@@ -310,7 +318,7 @@ class IntervalJoin(TimedJoin):
         return bound
 
     def _release(self, state: KeyState, bound: bytes) -> int:
-        """Delete the rows that expire before `bound`, and return the size of the outer rows.
+        """Delete the rows that expire before `bound`, and estimate the bytes of the outer ones.
 
         `state.first` has the left rows, and `state.second` has the right rows.
         """
@@ -330,7 +338,10 @@ class IntervalJoin(TimedJoin):
         return size
 
     def _emit(self, by_time: bool) -> Iterator[RecordBatch]:
-        """Pad the unmatched outer rows that have expired, with their expiry as the timestamp."""
+        """Pad the unmatched outer rows that have expired, with their expiry as the timestamp.
+
+        Each input's rows are sorted by time. Only timers release rows, so `by_time` is always true.
+        """
         expired, self._expired = self._expired, ([], [])
         for side, rows in enumerate(expired):
             if rows:

@@ -17,12 +17,13 @@ calls `_release`. That method looks up the versions of the due rows, and deletes
 the watermark except the last. `_emit` then tests the condition and emits the rows of many keys.
 
 A late version makes its key due at the next watermark. If nothing else is due then, only the
-versions before the latest late version are deleted, so that late left rows can still find it.
+versions before the latest late version are deleted, as if each version had a timer at its own time.
+Above, a late version 6 would thus remain in addition to 10, and a late left row 7 could find it.
 
 **State.** In a `KeyState`, `first` has the waiting left rows and `second` has the versions. A row
 is a byte string of its time, a one-byte tag and its fields. A *bound* is a byte string that sorts
 after the rows up to a time. With a TTL, a key expires when neither input uses it, unless it has
-rows or versions that wait for the watermark.
+waiting rows or versions ahead of the watermark. These are the versions from `due_ms` on.
 
 **Invariants** between mini-batches:
 
@@ -91,6 +92,7 @@ class TemporalRowTimeJoin(TimedJoin):
         times: The index of the time field in each input.
     """
 
+    #: The states of flowyarn 0.1.0. The base class converts "used", the time of a key's last use.
     row_states = ("waiting", "versions", "used")
 
     def __init__(
@@ -108,7 +110,7 @@ class TemporalRowTimeJoin(TimedJoin):
     def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
         super().start(state, runtime_context)
         self._released: list[bytes] = []
-        #: The version of each released row. The empty value has the tag `_DELETED`.
+        #: The version of each released row, or b"", which decodes as zeros and thus as `_DELETED`.
         self._versions: list[bytes] = []
 
     def _accepted(
@@ -120,7 +122,7 @@ class TemporalRowTimeJoin(TimedJoin):
             times_ms = event_times(column, "a temporal join")
             return np.arange(rows.length), times_ms, rows.kinds + _LEFT_TAG
         has_key = non_null(rows.columns[self._matcher.widths[RIGHT] :], rows.length)
-        kinds = rows.kinds & ~TIMED_DELETION
+        kinds = rows.kinds & ~TIMED_DELETION  # a flag on the changes that carry a deletion time
         indices = np.flatnonzero(has_key & (kinds != UPDATE_BEFORE))
         times_ms = event_times(take([column], indices)[0], "a temporal join")
         return indices, times_ms, np.where(kinds[indices] == DELETE, _DELETED, _PRESENT)
@@ -131,6 +133,7 @@ class TemporalRowTimeJoin(TimedJoin):
         A late row must see the state that it would see without buffering. Consecutive rows of one
         input and watermark therefore start a new *epoch* if they include a late row. A key releases
         all that is due at the start of an epoch before it receives the rows of that epoch.
+        `reached_ms` is the watermark at each row's arrival.
         """
         states = self._load(keys)
         rows, sides, groups, times_ms, reached_ms, _ = arrivals
@@ -177,18 +180,20 @@ class TemporalRowTimeJoin(TimedJoin):
         next_version = bisect_left(versions, bound)
         if count := bisect_left(waiting, bound):
             self._look_up(waiting[:count], versions[:next_version])
+            # One row and one version serve as samples for the sizes of the others.
             size = count * len(waiting[0]) + next_version * len(self._versions[-1])
             del waiting[:count]
         first_retained = next_version - 1
         if state.last_ms != NO_TIMESTAMP:
             if not count and time_of(versions[first_retained]) < state.due_ms:
-                # Only late versions are due. The last of them remains, for late left rows.
+                # Only late versions are due, because a due version that arrived on time would be at
+                # or after `due_ms`. The latest late version and its successors remain.
                 first_retained = bisect_left(versions, bound_after(state.last_ms)) - 1
             state.last_ms = NO_TIMESTAMP
         state.due_ms = time_of(waiting[0]) if waiting else NEVER
         if next_version < len(versions):
             state.due_ms = min(state.due_ms, time_of(versions[next_version]))
-        if bound == _END and self.changes.at_end:
+        if bound == _END and self.changes.at_end:  # in batch mode, no late row can follow
             state.second = []
         elif first_retained > 0:
             del versions[:first_retained]
@@ -217,7 +222,10 @@ class TemporalRowTimeJoin(TimedJoin):
         yield from self._output(sides, times_ms[order], tags[order] - np.int8(_LEFT_TAG))
 
     def _check_key(self, state: KeyState) -> None:
-        """Assert the invariants of a key's tags and times, as a part of `check_invariants`."""
+        """Assert the invariants of a key's tags and times, as a part of `check_invariants`.
+
+        The watermark is unknown here, so `due_ms` is not compared with the versions ahead of it.
+        """
         waiting, versions = state.first[:], state.second[:]
         assert all(row[TAG] >= _LEFT_TAG for row in waiting), "a left row has a version's tag"
         assert all(row[TAG] < _LEFT_TAG for row in versions), "a version has a left row's tag"
@@ -244,6 +252,7 @@ class TemporalRowTimeJoin(TimedJoin):
             firsts, lists = runs(rows, times_ms, groups)
             for state, added in zip(picked(states, groups[firsts]), lists, strict=True):
                 state.second, next_version = added, bisect_left(added, bound_after(old.watermark))
+                # `overdue_ms` has the last unfired timer behind the watermark, from a late version.
                 if next_version and state.key in old.overdue_ms:
                     state.last_ms, state.due_ms = old.overdue_ms[state.key], old.watermark + 1
                 elif next_version < len(added):

@@ -4,7 +4,15 @@ The engine passes a mini-batch to `process` one input after the other, and then 
 order to `end_buffer`. The result for a late row depends on that order. `end_buffer` therefore packs
 the buffered rows as timed rows, restores their order, and calls the subclass's `_join` once.
 
-Both stored lists of a key are sorted by time, and the key has a timer for its due time.
+An input record has the row's fields, whose number is in `Matcher.widths`, and then the key fields.
+A *timed row* is a byte string of a time, a one-byte *tag* that the subclass defines, and the row's
+fields. A key stores a list of timed rows per input, `KeyState.first` and `KeyState.second`. Its
+*due time* is the next time at which the subclass must emit or delete rows.
+
+**Invariants** between mini-batches:
+
+- A stored key has at least one row, and both lists are sorted by time.
+- A key has a timer at its due time, unless that is `NEVER`.
 """
 
 from __future__ import annotations
@@ -22,7 +30,7 @@ import pyarrow as pa
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table.plan.expressions import Expression
-from flowyarn.table.runtime.operators.changelog import Record
+from flowyarn.table.runtime.operators.changelog import INSERT, Record
 from flowyarn.table.runtime.operators.join import LEFT, RIGHT, JoinCondition
 from flowyarn.table.runtime.stateful import shapes
 from flowyarn.table.runtime.stateful.arrays import Flags, Ints, non_null
@@ -78,7 +86,10 @@ class TimedJoin(TimedFunction):
         super().start(state, runtime_context)
         self._matcher = Matcher(self.signature.inputs, self._condition, self._zone)
         self._layouts = [
-            JoinLayout(Input(source.types[:width], (), False, source.marker), TAG + 1)
+            JoinLayout(
+                Input(source.types[:width], keys=(), has_kinds=False, marker=source.marker),
+                prefix_size=TAG + 1,  # the time and the tag
+            )
             for source, width in zip(self.signature.inputs, self._matcher.widths, strict=True)
         ]
         self._buffer: list[tuple[int, Changelog, Ints]] = []
@@ -95,6 +106,7 @@ class TimedJoin(TimedFunction):
         return iter(())
 
     def end_buffer(self, order: Sequence[tuple[int, int]]) -> Iterator[RecordBatch]:
+        """Join the buffered rows. `order` has pairs of an input and a number of its rows."""
         buffer, self._buffer = self._buffer, []
         remaining = _arrival_positions(order)
         keys: list[Any] = []
@@ -126,7 +138,7 @@ class TimedJoin(TimedFunction):
 
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring. Only tests call this method."""
-        timer_ms = self._timers.next_ms()
+        timer_ms = self._timers.next_ms()  # only the earliest timer can be read without firing
         for state in self._load([key for key, _ in self._values.items()]):
             assert state.first or state.second, "a key without rows is stored"
             for rows in (state.first[:], state.second[:]):
@@ -156,7 +168,11 @@ class TimedJoin(TimedFunction):
         return self._layouts[side].pack(fields, len(times_ms), prefix_column(times_ms, tags))
 
     def _unpacked(self, side: int, rows: Sequence[bytes]) -> tuple[list[pa.Array], Flags]:
-        """Return the columns of timed rows, and which rows are valid (see `JoinLayout`)."""
+        """Return the columns of timed rows, and which rows are valid.
+
+        A row for which an upstream filter has raised is stored with a deferred error. The row is
+        invalid if the job was since restored without that filter, which the row has never passed.
+        """
         columns = self._layouts[side].unpack(rows)
         is_valid = self._layouts[side].valid_rows(rows, columns)
         return columns, np.ones(len(rows), np.bool_) if is_valid is None else is_valid
@@ -164,7 +180,7 @@ class TimedJoin(TimedFunction):
     def _output(
         self, sides: Sequence[Selection], times_ms: Ints, kinds: npt.NDArray[np.int8] | None = None
     ) -> Iterator[RecordBatch]:
-        kinds = np.zeros(len(times_ms), np.int8) if kinds is None else kinds
+        kinds = np.full(len(times_ms), INSERT, np.int8) if kinds is None else kinds
         for part, columns in side_by_side(sides):
             timestamps = times_ms[part] if self.in_event_time else None
             yield self.output.records(Changelog(columns, kinds[part]), timestamps)
@@ -173,6 +189,8 @@ class TimedJoin(TimedFunction):
         self, side: int, records: list[tuple[int, int, int, Record]], extra: int = 0
     ) -> tuple[list[bytes], Ints, Ints]:
         """Convert records of version 0.1.0 to timed rows, their times and their keys' positions.
+
+        Invalid records, as defined in `_unpacked`, are omitted.
 
         Args:
             records: The position of the key, the time, the tag and the record.

@@ -21,6 +21,9 @@ The plans in this file list inputs below their consumer, and use these abbreviat
 - `check(marker)` is `marker IS NULL OR $RECHECK(marker)`. `Recheck` evaluates the failed filters
   again. It raises their error, or returns their result if the error was temporary.
 
+The rewrites rely on AND and OR to short-circuit from left to right. Only conditions are deferred. A
+projection that the query places below a join is also computed for marked rows, and raises at once.
+
 **Two forms.** A consumer requests one of two forms of each input, both of which are cached:
 
 - The *raising* form has the original columns, and raises the errors of its filters. The query's
@@ -31,6 +34,9 @@ The plans in this file list inputs below their consumer, and use these abbreviat
 
 The raising form of a join is its deferring form followed by `check`. A marker therefore passes
 through consecutive joins, and is checked below the first consumer that needs a raising form.
+
+For a shared `GroupAggregate` or volatile relation, the first request decides. If that is for the
+raising form, no consumer can defer its errors. `rewritten` therefore visits a query's joins first.
 
 **Invariants:**
 
@@ -120,7 +126,7 @@ class _Deferring:
         ]
 
     def unmarked(self, terms: Sequence[Expression]) -> Relation:
-        """Return the rows that satisfy `terms`, without the marker."""
+        """Filter by `terms`, which test the marker, and drop it. Without a marker, do nothing."""
         if not self.attempts:
             return self.relation
         return Calc(self.relation, conjunction(list(terms)), tuple(identity(self.relation)[:-1]))
@@ -291,10 +297,11 @@ class DeferredErrors:
         if not rows.attempts:
             return None
         outcome = self._attempt(renumbered(condition, groups.keys.__getitem__), groups)
-        has_failed = predicate("NOT", predicate("IS NULL", outcome))
+        # This includes `REJECTED`. The second attempt discards the groups of such rows.
+        has_not_passed = predicate("NOT", predicate("IS NULL", outcome))
         (check,) = rows.checks()
         is_unmarked, recheck = check.operands
-        source = rows.unmarked([disjunction([is_unmarked, has_failed, recheck])])
+        source = rows.unmarked([disjunction([is_unmarked, has_not_passed, recheck])])
         self._meanings.inherit(source, groups.input)
         result = replace(groups, input=source)
         self._meanings.inherit(result, groups)
@@ -317,7 +324,8 @@ class DeferredErrors:
 
         test = rewrite(condition, as_argument)
         values = [self._meanings.value(part, relation.input) for part in (condition, *arguments)]
-        # An upgrade can add a guard, which must also exclude the failed rows that joins store.
+        # The ID covers the other filters too. If a job is restored with an added `n <> 0`, the ID
+        # changes, and `Recheck` discards the stored rows for which `10 / n` has failed.
         filter_id = digest(values, self._meanings.of(relation).filters)
         attempt = Attempt(test, filter_id, self._settings.zone)
         return UserCall(_STRING, attempt, "$ATTEMPT", tuple(arguments))
@@ -347,6 +355,7 @@ class DeferredErrors:
         forwarded, checked, attempts = list[Expression](), list[Expression](), list[Attempt]()
         for side, rows in enumerate(sides):
             old_offset, offset = (left.width, len(left.relation.fields)) if side else (0, 0)
+            # The first column represents the input. Column pruning leaves at least a placeholder.
             is_forwarded = filtered_input(join.kind, {old_offset}, left.width, in_on=False) == side
             if is_forwarded:
                 forwarded += rows.markers(offset)
@@ -382,9 +391,9 @@ def _must_not_be_copied(relation: Relation) -> bool:
 
 
 def _follows_joins(calc: Calc) -> bool:
-    """Return whether a `Calc` reads a join, or filters the result of a join or a window function.
+    """Return whether a `Calc` reads a join, or filters the result of a join or a windowing TVF.
 
-    The planner also moves terms below a window function, ahead of the terms that remain above it.
+    The planner also moves terms below a windowing TVF, ahead of the terms that remain above it.
     """
     source = calc.input
     if calc.condition is None:
@@ -451,7 +460,10 @@ def _defer_union(parts: Sequence[_Deferring]) -> _Deferring | None:
 
 
 def _with_null(relation: Relation) -> Relation:
-    """Append a NULL marker. The keys of a union depend on the constants in its direct inputs."""
+    """Append a NULL marker, and repeat the constants that `relation` projects.
+
+    A union has unique keys only if a column has a different constant in each of its direct inputs.
+    """
     columns = identity(relation)
     for index, (name, value) in enumerate(relation.columns if isinstance(relation, Calc) else ()):
         if not references(value) and is_harmless(value):

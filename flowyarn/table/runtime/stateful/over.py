@@ -17,8 +17,21 @@ In event time, a row passes through three phases. In processing time, only the l
    the changelog, and emits each row with the result after its last change. In an event-time RANGE
    frame, the rows of a key with the same time are *peers*, which share the result of the last peer.
 
-The state "rows" has these fields of a `KeyState` per key. Each row in the two lists is a `bytes`
-value that starts with its time, so `bisect` can search for a time.
+The base class `TimedFunction` owns the state and the timers, and drives phases 2 and 3:
+
+- `_load` returns a mutable `KeyState` per key. `_store` writes the states and adds their timers.
+- `_catch_up(states, time)` calls `_release` on each state until its due time is after `time`. One
+  call can thus release a key's rows and then clear the key. The rows collect in `_released`.
+- `_results` calls `_emit`, which runs phase 3 for these rows. That changes their states, so it must
+  precede `_store`. `_catch_up` also calls `_results` whenever the rows use too much memory.
+- `advance(time)` runs `_load`, `_catch_up`, `_results` and `_store` for all keys that are due.
+
+A batch can span several watermarks, but the engine calls `advance` only after the batch. `process`
+therefore catches up a key itself wherever that can affect the next rows (see `_epochs`).
+
+The state "rows" has these fields of a `KeyState` per key. Joins share that class, hence the generic
+names. Each row in the two lists is a `bytes` value that starts with its time, so `bisect` can
+search for a time. In arrays such as `row_keys`, a key is an index into a list of states.
 
 - `first`: The waiting rows.
 - `second`: The aggregates' arguments for the rows in the latest frame, if frames are bounded.
@@ -99,7 +112,7 @@ class _Released(NamedTuple):
     times_ms: Ints
     order: Ints
 
-    def groups(self) -> Ints:
+    def row_keys(self) -> Ints:
         """Return the index of each row's state."""
         return np.arange(len(self.states)).repeat(self.counts)
 
@@ -107,9 +120,9 @@ class _Released(NamedTuple):
 class OverAggregation(TimedFunction):
     """Emits each row with aggregates over the rows of its key up to it, in time order.
 
-    A row is late if a row of its key with the same or a later time has been emitted. Another row
-    that is behind the watermark waits for the next watermark. In processing time, rows do not wait,
-    and a frame ends with its own row.
+    A row is late if its time is at most the `last_ms` of its key. Another row that is behind the
+    watermark waits for the next watermark. A cleanup or the TTL resets `last_ms`, so the key then
+    accepts a row of any time. In processing time, rows do not wait, and a frame ends with its row.
 
     Args:
         time: The index of the event-time field, or None for processing time.
@@ -118,6 +131,8 @@ class OverAggregation(TimedFunction):
             UNBOUNDED PRECEDING.
     """
 
+    #: The states of version 0.1.0, which only `convert` reads: the frame with its accumulators,
+    #: the waiting rows, `last_ms`, and the time of the last use for the TTL.
     row_states = ("frame", "waiting", "taken", "used")
 
     def __init__(
@@ -154,6 +169,7 @@ class OverAggregation(TimedFunction):
         self._aggregation = Aggregation(
             self._arguments.types, (), calls, self._limit is not None, state.entries, frame_kernel
         )
+        #: The rows between phases 2 and 3. A `KeyState` is hashed by identity.
         self._released: dict[KeyState, list[bytes]] = {}
         self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
@@ -168,14 +184,14 @@ class OverAggregation(TimedFunction):
             yield from self._process_now(rows, reached_ms + 1)
             return
         times_ms = event_times(rows.columns[self._time], "an OVER aggregation")
-        keys, groups = self.keys(rows)
+        keys, row_keys = self.keys(rows)
         states, epoch_starts = self._load(keys), self._epochs(times_ms, reached_ms)
         packed = self.inputs[0].pack(rows.columns, rows.length, prefix_column(times_ms))
         # A run has the rows of one key in one epoch, sorted by time. Earlier epochs are first.
-        run_labels = epoch_starts * len(keys) + groups
+        run_labels = epoch_starts * len(keys) + row_keys
         firsts, added_rows = runs(packed, times_ms, run_labels)
         for state, added, first_ms, watermark in zip(
-            picked(states, groups[firsts]),
+            picked(states, row_keys[firsts]),
             added_rows,
             times_ms[firsts].tolist(),
             reached_ms[epoch_starts[firsts]].tolist(),
@@ -192,10 +208,10 @@ class OverAggregation(TimedFunction):
                     continue
                 due_ms = time_of(added[0])
             due_ms = due_ms if due_ms > watermark else watermark + 1
-            if state.first:
-                merge_sorted(state.first, added, TIME_ORDER)
+            if waiting := state.first:
+                merge_sorted(waiting, added, TIME_ORDER)
                 state.due_ms = min(state.due_ms, due_ms)
-            else:
+            else:  # this cancels any pending cleanup
                 state.first, state.due_ms = added, due_ms
         yield from self._results(by_time=True)
         self._store(states)
@@ -204,23 +220,31 @@ class OverAggregation(TimedFunction):
         """Return, for each row, the first row of its epoch.
 
         `reached_ms` has the watermark before each row, and a *segment* is a run of rows with the
-        same watermark. An *epoch* is a run of segments between which no timer needs to fire. Only
-        a row behind its watermark can be late, so its segment starts an epoch:
+        same watermark. An *epoch* is a run of segments whose rows `process` adds as if they had all
+        arrived at the first watermark. A segment starts an epoch if that could change the outcome:
 
-            watermark  10  10  20  30  30
-            time       15  12  25  35  28
-            result      0   0   0   3   3
+        1. The segment has a row *behind* (at or before) its watermark. Only such a row can be late,
+           or sort before a row that should have been released.
+        2. Its watermark can clear a bounded RANGE frame. Adding a row too early would cancel that
+           cleanup. A cleanup time is a multiple of the interval, and later than the last row. So:
+           a. either the watermark reaches a new multiple,
+           b. or it releases a row that was behind in the previous segment, whose cleanup time may
+              have passed already. The first segment is assumed to have such a row, because it may
+              have begun in the previous batch.
+
+            watermark       10  10  20  30  30  40  50  1000
+            time            15  12  25  35  28  45  55  1005
+            other frames     0   0   0   3   3   3   3     3
+            bounded RANGE    0   0   2   3   3   5   5     7    with an interval of 1000
+            rule                    2b   1      2b        2a
         """
-        is_first, is_behind = changes_in(reached_ms), times_ms <= reached_ms
-        if self._range_ms is not None:
-            # A frame is cleared only if no row is waiting. That can happen at a cleanup time, or at
-            # the next watermark after a row that was behind, which may be in an earlier batch.
-            segments = is_first.cumsum()  # numbered from 1
-            # The first segment may continue a segment of the previous batch that has such a row.
-            behind_segments = np.append(segments[is_behind], 1)
-            is_behind |= np.isin(segments - 1, behind_segments)
-            is_behind |= changes_in(reached_ms // self._cleanup_interval_ms)
-        return epochs(is_first, is_behind)
+        starts_segment, is_behind = changes_in(reached_ms), times_ms <= reached_ms
+        if self._range_ms is None:
+            return epochs(starts_segment, is_behind)
+        reaches_multiple = changes_in(reached_ms // self._cleanup_interval_ms)
+        segments = starts_segment.cumsum()  # numbered from 1
+        follows_behind = np.isin(segments - 1, np.append(segments[is_behind], 1))
+        return epochs(starts_segment, is_behind | reaches_multiple | follows_behind)
 
     def _process_now(self, rows: Changelog, times_ms: Ints) -> Iterator[RecordBatch]:
         """Emit the results of rows in processing time, in arrival order."""
@@ -232,15 +256,15 @@ class OverAggregation(TimedFunction):
             yield from self._release_now(rows.select(np.arange(start, end)), times_ms[start:end])
 
     def _release_now(self, rows: Changelog, times_ms: Ints) -> Iterator[RecordBatch]:
-        keys, groups = self.keys(rows)
+        keys, row_keys = self.keys(rows)
         states, counts, by_key = (
             self._load(keys),
-            np.bincount(groups),
-            groups.argsort(kind="stable"),
+            np.bincount(row_keys),
+            row_keys.argsort(kind="stable"),
         )
         # A frame must remain sorted if the clock is set back.
         lasts_ms = np.array([state.last_ms for state in states], np.int64)
-        now_ms = np.maximum(np.maximum.accumulate(times_ms), lasts_ms[groups])[by_key]
+        now_ms = np.maximum(np.maximum.accumulate(times_ms), lasts_ms[row_keys])[by_key]
         columns, by_arrival = take(rows.columns, by_key), by_key.argsort()
         yield from self._in_parts(_Released(states, counts, columns, now_ms, by_arrival))
         if self._range_ms is not None:
@@ -266,7 +290,9 @@ class OverAggregation(TimedFunction):
         """Retain the waiting rows before `bound` for `_emit`, and return their approximate size."""
         waiting, released = state.first, self._released
         if not waiting:  # the cleanup time has been reached
-            if state in released:  # these rows still need the frame
+            if state in released:
+                # These rows still need the old frame, so they move to a shallow copy, which is not
+                # stored. The fields must be rebound below, because the copy shares their values.
                 released[copy(state)] = released.pop(state)
             state.second, state.group = [], None
             state.last_ms, state.due_ms = NO_TIMESTAMP, NEVER
@@ -281,6 +307,7 @@ class OverAggregation(TimedFunction):
         return count * len(rows[0])
 
     def _emit(self, by_time: bool) -> Iterator[RecordBatch]:
+        """Emit the released rows in time order, which suits either value of `by_time`."""
         released, self._released = self._released, {}
         if not released:
             return iter(())
@@ -296,12 +323,12 @@ class OverAggregation(TimedFunction):
         if len(order) <= _LARGE_RESULTS_MAX or not any(map(_has_large_results, self._aggregates)):
             yield from self._aggregated(released)
             return
-        groups, frame_starts = released.groups(), np.arange(len(order))
+        row_keys, frame_starts = released.row_keys(), np.arange(len(order))
         if self._has_peers:
-            frame_starts = np.flatnonzero(changes_in(groups[order]) | changes_in(times_ms[order]))
+            frame_starts = np.flatnonzero(changes_in(row_keys[order]) | changes_in(times_ms[order]))
         for part in np.split(order, frame_starts[_LARGE_RESULTS_MAX::_LARGE_RESULTS_MAX]):
             rows = np.sort(part)  # by state and time again
-            used, counts = np.unique(groups[rows], return_counts=True)
+            used, counts = np.unique(row_keys[rows], return_counts=True)
             states, columns = picked(released.states, used), take(released.columns, rows)
             yield from self._aggregated(
                 _Released(states, counts, columns, times_ms[rows], rows.searchsorted(part))
@@ -309,27 +336,27 @@ class OverAggregation(TimedFunction):
 
     def _aggregated(self, released: _Released) -> Iterator[RecordBatch]:
         """Add rows to their frames, and emit them with their aggregates."""
-        groups, order = released.groups(), released.order
-        changes, causes = self._frame_changes(released, groups)
-        frames = np.arange(len(groups))  # the number of each row's frame, and so of its result
+        row_keys, order = released.row_keys(), released.order
+        changes, causes = self._frame_changes(released, row_keys)
+        result_ids = np.arange(len(row_keys))  # the index of each row's result, which peers share
         if self._has_peers:
-            frames = (changes_in(groups) | changes_in(released.times_ms)).cumsum() - 1
-        results = self._accumulate(released.states, changes, groups[causes], frames[causes])
-        selections = [Selection(released.columns, order), Selection(results, frames[order])]
+            result_ids = (changes_in(row_keys) | changes_in(released.times_ms)).cumsum() - 1
+        results = self._accumulate(released.states, changes, row_keys[causes], result_ids[causes])
+        selections = [Selection(released.columns, order), Selection(results, result_ids[order])]
         for part, output in side_by_side(selections):
             yield self.emitted(Changelog(output, np.zeros(part.stop - part.start, np.int8)))
 
-    def _frame_changes(self, released: _Released, groups: Ints) -> tuple[Changelog, Ints]:
+    def _frame_changes(self, released: _Released, row_keys: Ints) -> tuple[Changelog, Ints]:
         """Slide the frames. Return their changelog, and the row that causes each change.
 
         In the module's example, the insertions have the causes 0 1 2 3, and the evictions have the
         causes 2 3. A stable sort by cause places each eviction after the insertion of its cause.
         """
-        length = len(groups)
+        length = len(row_keys)
         arguments = [released.columns[index] for index in self._fields]
         if self._limit is None:
             return Changelog(arguments, np.zeros(length, np.int8)), np.arange(length)
-        evicted, evictors = self._slide(released, groups, arguments, self._limit)
+        evicted, evictors = self._slide(released, row_keys, arguments, self._limit)
         causes = np.concatenate([np.arange(length), evictors])
         by_cause = causes.argsort(kind="stable")
         pairs = zip(arguments, self._arguments.unpack(evicted), strict=True)
@@ -338,15 +365,15 @@ class OverAggregation(TimedFunction):
         return Changelog(columns, kinds), causes[by_cause]
 
     def _accumulate(
-        self, states: list[KeyState], changes: Changelog, groups: Ints, frames: Ints
+        self, states: list[KeyState], changes: Changelog, row_keys: Ints, result_ids: Ints
     ) -> list[pa.Array]:
-        """Apply each change to the state of its group, and return the result of each frame."""
+        """Apply each change to its key's accumulators, and return one row per result ID."""
         aggregation, values = self._aggregation, [state.group for state in states]
         stored = aggregation.unpack(list(filter(None, values)))
-        stored_groups = np.flatnonzero(np.fromiter(map(bool, values), np.bool_, len(values)))
-        ends_frame = np.roll(changes_in(frames), -1)  # the next change starts another frame
+        stored_keys = np.flatnonzero(np.fromiter(map(bool, values), np.bool_, len(values)))
+        ends_frame = np.roll(changes_in(result_ids), -1)  # the next change starts another frame
         merged, _, results = aggregation.merge_each(
-            stored, stored_groups, len(states), (changes, groups), is_needed=ends_frame
+            stored, stored_keys, len(states), (changes, row_keys), is_needed=ends_frame
         )
         values = aggregation.pack(merged, (state.key for state in states))
         for state, value in zip(states, values, strict=True):
@@ -354,11 +381,11 @@ class OverAggregation(TimedFunction):
         return results
 
     def _slide(
-        self, released: _Released, groups: Ints, arguments: list[pa.Array], limit: int
+        self, released: _Released, row_keys: Ints, arguments: list[pa.Array], limit: int
     ) -> tuple[list[bytes], Ints]:
         """Append rows to bounded frames. Return the evicted rows, and the row that evicts each."""
         times_ms, ends = released.times_ms, released.counts.cumsum()
-        packed = self._arguments.pack(arguments, len(groups), prefix_column(times_ms))
+        packed = self._arguments.pack(arguments, len(row_keys), prefix_column(times_ms))
         frames = [state.second for state in released.states]
         start = 0
         for frame, end in zip(frames, ends.tolist(), strict=True):
@@ -371,7 +398,7 @@ class OverAggregation(TimedFunction):
         counts = np.fromiter(map(bisect_left, frames, bounds_after(frame_starts_ms - 1)), np.int64)
         evicted = _evict(frames, counts)
         evicted_ms, _ = times_and_tags(evicted)
-        return evicted, _evictors_by_time(counts, evicted_ms + limit, groups, times_ms)
+        return evicted, _evictors_by_time(counts, evicted_ms + limit, row_keys, times_ms)
 
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring. Only tests call this method."""
@@ -415,15 +442,17 @@ class OverAggregation(TimedFunction):
         """Convert pairs of an `Aggregator`'s group, and the times and records of a frame."""
         arguments, types = fields(self._fields), self.inputs[0].types
         for keys, values in old.chunks("frame", self.changes.ttl_ms):
+            # An old group is a list of the row count and then each aggregate's state. The queue of
+            # a sliding MIN or MAX did not exist in that version, and is built from the frame.
             for index, call in enumerate(self._aggregates, start=1):
                 kernel = frame_kernel(call, types, self._limit is not None, self._entries)
                 read = argument_reader(call)
                 for group, frame in values if isinstance(kernel, SlidingExtreme) else ():
                     added = [value for _, record in frame if (value := read(record)) is not None]
                     group[index] = reduce(kernel.add, added, None)
-            groups = self._aggregation.from_row_states([group for group, _ in values])
+            accumulators = self._aggregation.from_row_states([group for group, _ in values])
             frames = [[(time_ms, arguments(row)) for time_ms, row in frame] for _, frame in values]
-            states, packed = self._load(keys), self._aggregation.pack(groups, keys)
+            states, packed = self._load(keys), self._aggregation.pack(accumulators, keys)
             for state, value, rows in zip(
                 states, packed, _packed(self._arguments, frames), strict=True
             ):
@@ -456,17 +485,18 @@ def _evictors_by_count(counts: Ints, ends: Ints) -> Ints:
     return np.arange(len(shifts)) + shifts
 
 
-def _evictors_by_time(counts: Ints, valid_until_ms: Ints, groups: Ints, times_ms: Ints) -> Ints:
+def _evictors_by_time(counts: Ints, valid_until_ms: Ints, row_keys: Ints, times_ms: Ints) -> Ints:
     """Return, for each row that leaves a RANGE frame, the first new row whose frame excludes it.
 
     Two frames each receive two rows, and lose one row that is valid until 20:
 
-    >>> groups, times_ms = np.array([0, 0, 1, 1]), np.array([20, 21, 25, 30])
-    >>> _evictors_by_time(np.array([1, 1]), np.array([20, 20]), groups, times_ms).tolist()
+    >>> row_keys, times_ms = np.array([0, 0, 1, 1]), np.array([20, 21, 25, 30])
+    >>> _evictors_by_time(np.array([1, 1]), np.array([20, 20]), row_keys, times_ms).tolist()
     [1, 2]
     """
-    evicted_groups = np.arange(len(counts)).repeat(counts)
-    return places(groups, times_ms).searchsorted(places(evicted_groups, valid_until_ms), "right")
+    evicted_keys = np.arange(len(counts)).repeat(counts)
+    # `places` combines a key and a time into one value that sorts by key and then by time.
+    return places(row_keys, times_ms).searchsorted(places(evicted_keys, valid_until_ms), "right")
 
 
 def _has_large_results(call: Aggregate) -> bool:

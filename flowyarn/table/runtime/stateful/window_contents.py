@@ -7,12 +7,21 @@
 | `AllRows` | A list of packed rows |
 | `JoinedRows` | A pair of such lists, for the left and the right input |
 
-A large list is replaced with the `Handle` of a `StoredList`, whose rows are in a separate state.
+A large list is replaced with the `Handle` of a `StoredList`, whose rows are in a separate state
+(`Entries`). Large accumulators and rankings have handles of such *collections* too. A collection
+is stored under the state key of its group, and must be deleted explicitly.
+
+Invariants between calls, which `check_invariants` verifies:
+
+1. Each collection belongs to exactly one state value, and each handle's collection exists.
+2. A value has at least one row, except for the accumulators of an updating input.
+3. A ranking satisfies the invariants in `top_n.py`.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Any, Final, NamedTuple
@@ -20,6 +29,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import pyarrow as pa
 
+from flowyarn.table.functions.canonical_values import canonical
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT
@@ -27,9 +37,11 @@ from flowyarn.table.runtime.stateful import shapes
 from flowyarn.table.runtime.stateful.accumulators import Aggregation
 from flowyarn.table.runtime.stateful.arrays import Flags, Ints, non_null, numbers, slices, take
 from flowyarn.table.runtime.stateful.collections import (
+    Address,
     Entries,
     Handle,
     StoredList,
+    addresses_in,
     drop_collections,
     inline_max,
     opened,
@@ -56,7 +68,8 @@ class Stored(NamedTuple):
     """The state of groups that are about to change.
 
     Attributes:
-        owners: The group of each value.
+        owners: The group of each value, in any order. A new group has no value. A group that merges
+            sessions or slices has several values, which are merged in the order of `values`.
         keys: The state key of each group.
     """
 
@@ -67,14 +80,16 @@ class Stored(NamedTuple):
     def by_group(self) -> list[Any]:
         """Return the value or None for each group. No group may have several values."""
         values = dict(zip(self.owners.tolist(), self.values, strict=True))
+        assert len(values) == len(self.values), "these groups cannot be merged"
         return list(map(values.get, range(len(self.keys))))
 
 
 class WindowContents(ABC):
     """Maintains one state value for each group, which is a key in a window or in a slice.
 
-    The methods receive stored `values`, and in `owners` the group of each of them. A group can
-    have no value, or several that must be merged in order.
+    Within a call, the groups are numbered from 0. `groups` has the group of each row, and `owners`
+    has the group of each state value. `TopRows` and `JoinedRows` cannot merge values. The planner
+    uses them only for rows that already have a window, so that no group has several values.
 
     Attributes:
         functions: The user-defined functions that are called.
@@ -94,17 +109,38 @@ class WindowContents(ABC):
 
     @abstractmethod
     def results(self, values: list[Any], owners: Ints, bounds: list[pa.Array]) -> Results:
-        """Yield the results of groups whose `window_start`, `_end` and `_time` are `bounds`."""
+        """Yield the results of groups whose `window_start`, `_end` and `_time` are `bounds`.
+
+        Unlike in `Stored`, each group has at least one value, and `owners` ascends. For example,
+        `[0, 0, 1]` means that group 0 has two slices. If there are as many values as groups, value
+        n thus belongs to group n. The values must not change, because later windows may use them.
+        """
 
     def shape(self, signature: Signature) -> shapes.Shape:
         """Describe the value of a group."""
         left, *right = map(Input.shape, signature.inputs)
         return shapes.fields(left=left, right=right[0]) if right else left
 
+    def check_invariants(self, values: list[Any], others: Sequence[Address] = ()) -> None:
+        """Assert the invariants of the module docstring. Only tests call this method.
+
+        Args:
+            values: The values of all groups.
+            others: The collections that the window function itself uses.
+        """
+        used = Counter(map(canonical, [*addresses_in(tuple(values)), *others]))
+        existing = [(key, n) for key, maps in self._entries.owners.items() for n in maps]
+        assert used == Counter(map(canonical, existing)), "a collection is leaked, shared or lost"
+        self._check_values(values)
+
+    @abstractmethod
+    def _check_values(self, values: list[Any]) -> None:
+        """Assert invariants 2 and 3."""
+
     def _replaced(self, stored: Stored, values: list[Any]) -> list[Any]:
         """Delete the collections that the new `values` no longer use, and return the values."""
-        if large := self._entries.owners:
-            is_large = np.array(list(map(large.__contains__, stored.keys)))
+        if large_keys := self._entries.owners:  # the state keys that have collections
+            is_large = np.array(list(map(large_keys.__contains__, stored.keys)))
             old = map(stored.values.__getitem__, np.flatnonzero(is_large[stored.owners]).tolist())
             new = map(values.__getitem__, np.flatnonzero(is_large).tolist())
             drop_collections(self._entries, old, successors=new)
@@ -152,23 +188,27 @@ class Aggregates(WindowContents):
     def merged(self, stored: Stored, added: tuple[Changelog, Ints] | None = None) -> list[Any]:
         """Return one value for each group that replaces its stored values."""
         aggregation, (values, owners, keys) = self._aggregation, stored
-        groups = aggregation.unpack(values)
-        aggregation.prepare_merge(groups, owners)
-        groups = aggregation.merge(groups, owners, len(keys), added)
-        return self._replaced(stored, aggregation.pack(groups, keys))
+        accumulators = aggregation.unpack(values)
+        aggregation.prepare_merge(accumulators, owners)
+        merged = aggregation.merge(accumulators, owners, len(keys), added)
+        return self._replaced(stored, aggregation.pack(merged, keys))
 
     def results(self, values: list[Any], owners: Ints, bounds: list[pa.Array]) -> Results:
         aggregation, count = self._aggregation, len(bounds[0])
         merged = aggregation.unpack(values)
         with self._entries.temporary():
-            if len(values) > count:
+            if len(values) > count:  # otherwise, each group has exactly one value
                 merged = aggregation.merge_copies(merged, owners, count)
-            groups = np.flatnonzero(merged.counts)
+            groups = np.flatnonzero(merged.counts)  # retractions may have emptied a group
             if len(groups) < count:
                 merged, bounds = merged.select(groups), take(bounds, groups)
             columns = aggregation.results(merged)
         window = bounds[1:] if self._start_is_key else bounds
         yield [*columns[: self._key_count], *window, *columns[self._key_count :]], groups
+
+    def _check_values(self, values: list[Any]) -> None:
+        counts = self._aggregation.unpack(values).counts
+        assert self._layouts[0].has_kinds or (counts > 0).all(), "an empty group is stored"
 
 
 class TopRows(WindowContents):
@@ -189,7 +229,12 @@ class TopRows(WindowContents):
         return self._replaced(stored, list(map(ranking.saved, rankings, stored.keys)))
 
     def results(self, values: list[Any], owners: Ints, bounds: list[pa.Array]) -> Results:
-        yield self._ranking.results(values)
+        assert len(values) == len(bounds[0]), "each group must have one ranking"
+        yield self._ranking.results(values)  # the index of a value is also its group
+
+    def _check_values(self, values: list[Any]) -> None:
+        for value in values:
+            self._ranking.check_invariants(value)
 
 
 class AllRows(WindowContents):
@@ -212,9 +257,15 @@ class AllRows(WindowContents):
         values = [opened(self._entries, value) for value in values]
         columns = self._layouts[0].unpack(list(chain.from_iterable(values)))
         groups = owners.repeat(list(map(len, values)))
-        order = np.lexsort((numbers(columns[self._time]) // 1000, groups))
+        # The column is in microseconds, but event time is in milliseconds. Ties keep their order.
+        times_ms = numbers(columns[self._time]) // 1000
+        # `groups` ascends, so rows move only within their group, and `groups` needs no reordering.
+        order = np.lexsort((times_ms, groups))
         for part, output in side_by_side([Selection(columns, order), Selection(bounds, groups)]):
             yield output, groups[part]
+
+    def _check_values(self, values: list[Any]) -> None:
+        assert all(opened(self._entries, value) for value in values), "an empty group is stored"
 
 
 class _Block(NamedTuple):
@@ -259,11 +310,13 @@ class JoinedRows(WindowContents):
         pairs: list[Any] = [value or ([], []) for value in stored.by_group()]
         lists = [opened(self._entries, pair[side]) for pair in pairs]
         self._append(lists, stored.keys, self._sides[side].pack(rows.columns, rows.length), groups)
+        # `_replaced` is not needed, because a list that only grows keeps its collection.
         if side == LEFT:
             return [(left, right) for left, (_, right) in zip(lists, pairs, strict=True)]
         return [(left, right) for (left, _), right in zip(pairs, lists, strict=True)]
 
     def results(self, values: list[Any], owners: Ints, bounds: list[pa.Array]) -> Results:
+        # A handle counts as more than a block, so that its group is alone in its part.
         sizes = [
             _BLOCK_BYTES_MAX + 1 if type(rows) is Handle else sum(map(len, rows))
             for rows in chain.from_iterable(values)
@@ -272,9 +325,13 @@ class JoinedRows(WindowContents):
             for columns, groups in self._joined(values[part]):
                 yield columns, owners[part][groups]
 
+    def _check_values(self, values: list[Any]) -> None:
+        for pair in values:
+            assert any(opened(self._entries, rows) for rows in pair), "an empty group is stored"
+
     def _blocks(self, side: int, values: list[Any]) -> Iterator[_Block]:
         """Yield the rows of an input in at least one block. Only a single group has several."""
-        if len(values) > 1:
+        if len(values) > 1:  # these groups have no handles (see `results`)
             lists = [value[side] for value in values]
             groups = np.arange(len(lists)).repeat(list(map(len, lists)))
             yield self._block(side, list(chain.from_iterable(lists)), groups)
@@ -290,6 +347,11 @@ class JoinedRows(WindowContents):
         yield self._block(side, rows, np.zeros(len(rows), np.int64))
 
     def _block(self, side: int, rows: list[bytes], groups: Ints) -> _Block:
+        """Unpack rows, and omit the invalid rows of a restored state.
+
+        A row is invalid if it was stored with the deferred error of a filter, and a job upgrade has
+        since replaced that filter.
+        """
         columns = self._sides[side].unpack(rows)
         if (is_valid := self._sides[side].valid_rows(rows, columns)) is None:
             return _Block(columns, groups)
@@ -319,11 +381,11 @@ class JoinedRows(WindowContents):
                 rows = np.flatnonzero(is_matched if self._kind == "SEMI" else ~is_matched)
                 yield from self._output(left.groups[rows], (left.columns, rows))
             elif is_outer[LEFT]:
-                yield from self._unmatched(LEFT, left, right, is_matched)
+                yield from self._unmatched(LEFT, left, is_matched)
         if is_outer[RIGHT]:
             for number, right in enumerate(self._blocks(RIGHT, values)):
                 matches = right_matches.get(number, np.zeros(len(right.groups), np.bool_))
-                yield from self._unmatched(RIGHT, left, right, matches)
+                yield from self._unmatched(RIGHT, right, matches)
 
     def _pairs(
         self, left: _Block, right: _Block, is_searching: Flags, group_count: int
@@ -336,13 +398,14 @@ class JoinedRows(WindowContents):
         pairs = self._matcher.pairs(LEFT, left.columns, right.columns, starts, counts)
         return ((left_rows, right_rows) for _, left_rows, right_rows in pairs)
 
-    def _unmatched(self, side: int, left: _Block, right: _Block, is_matched: Flags) -> Results:
-        """Pad one block's unmatched rows with NULLs. The other block only provides the types."""
+    def _unmatched(self, side: int, block: _Block, is_matched: Flags) -> Results:
+        """Pad the unmatched rows of a block with NULLs for the other input."""
         rows = np.flatnonzero(~is_matched)
-        nulls = np.full_like(rows, -1)  # this position selects NULL
+        empty_columns = self._sides[RIGHT if side == LEFT else LEFT].unpack([])
+        nulls = empty_columns, np.full_like(rows, -1)  # this position selects NULL
         if side == LEFT:
-            return self._output(left.groups[rows], (left.columns, rows), (right.columns, nulls))
-        return self._output(right.groups[rows], (left.columns, nulls), (right.columns, rows))
+            return self._output(block.groups[rows], (block.columns, rows), nulls)
+        return self._output(block.groups[rows], nulls, (block.columns, rows))
 
     def _output(self, groups: Ints, *sides: tuple[list[pa.Array], Ints]) -> Results:
         widths = self._matcher.widths

@@ -4,8 +4,10 @@ Window bounds are in local time (see `Timeline`). The *horizon* is the local tim
 windows have closed: a window is open if it ends after the horizon. A batch can span
 several watermarks, so each row has the horizon at its arrival, which decides whether it is late.
 
-`process` adds rows to the state, and `advance` emits and deletes the windows that have closed. A
-*group* is a key in a window or in a slice. `WindowContents` defines the state value of a group,
+`process` adds rows to the state, and `advance` emits and deletes the windows that have closed. The
+engine calls `advance` after a batch. On updating input, `AlignedWindows.process` also calls it.
+
+A *group* is a key in a window or in a slice. `WindowContents` defines the state value of a group,
 such as accumulators or rows. A large value refers to *collections* in a separate state, which are
 deleted only after the value's last result has been emitted.
 
@@ -64,6 +66,7 @@ _HORIZON_MS_MAX: Final = 2**61
 _SLICE: Final = "windows"
 
 #: A key in a window that has closed: the window's start and end, and the key's state values.
+#: If the rows contain their windows, the start is unused, and is set to the end.
 Closed = tuple[int, int, Sequence[Any]]
 #: A session's start, end and state value. Savepoints contain these plain tuples.
 StoredSession = tuple[int, int, Any]
@@ -94,7 +97,8 @@ class WindowFunction(BatchFunction):
         super().start(state, runtime_context)
         self.contents.start(self.signature.inputs, self.inputs, state.entries)
         self.state = state
-        #: Deleted state values, whose collections are needed until their results are emitted.
+        #: Deleted state values, or `StoredSession`s that contain them. After emitting their rows,
+        #: `results` deletes the collections of all handles in these nested tuples.
         self.released: list[Any] = []
         self.late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
@@ -116,6 +120,7 @@ class WindowFunction(BatchFunction):
     def local_times(self, column: pa.Array, reached_ms: Ints) -> Ints:
         """Return the local time by which each row is assigned to windows."""
         # The processing time in the row was read upstream, and its window may have closed since.
+        # The operator's clock is used instead, which is one millisecond ahead of `reached_ms`.
         times_ms = numbers(column) // 1000 if self.in_event_time else reached_ms + 1
         if self.timeline.is_utc:
             return times_ms
@@ -220,9 +225,10 @@ class AlignedWindows(WindowFunction):
 
     Each part is a state table from keys to values, which is identified by a name and the slice end.
     The name is "windows" if `next_end` is the slice's first window, and otherwise
-    "windows/<serial number>/<next_end>". The serial number orders the parts of a slice. `start`
-    restores the parts from these names, so no part is emitted twice for a window, even if the
-    watermark is lost in a restore.
+    "windows/<serial number>/<next_end>". `start` restores the parts from these names, so no part is
+    emitted twice for a window, even if the watermark is lost in a restore. It orders the parts of a
+    slice by serial number, which is 0 for the plain name. That is their order of creation, unless a
+    lost watermark has reopened the first window of a slice that already had other parts.
 
     Invariants between calls:
 
@@ -301,13 +307,18 @@ class AlignedWindows(WindowFunction):
                 running.put(keys, contents.merged(Stored([*values, *chunk.values()], owners, keys)))
             self._drop(part)
 
-    def _release(self, table: WindowTable, size_max: int) -> None:
-        """Release the collections of a table, by reading either the large keys or all its keys."""
-        large, values = self.state.entries.owners, self.state.window(table)
-        if len(large) > size_max:
-            self.released += [value for key, value in values.items() if key in large]
-        elif large:
-            self.released += filter(None, values.get(list(large)))
+    def _release(self, table: WindowTable, key_count_max: int) -> None:
+        """Add the values of a table that may have collections to `released`.
+
+        Args:
+            key_count_max: An upper bound of the table's size, to choose between a scan and lookups.
+        """
+        large_keys = self.state.entries.owners  # the state keys that have collections
+        values = self.state.window(table)
+        if len(large_keys) > key_count_max:
+            self.released += [value for key, value in values.items() if key in large_keys]
+        elif large_keys:
+            self.released += filter(None, values.get(list(large_keys)))
 
     def _drop(self, part: _Part) -> None:
         self.state.drop_window(part.table)
@@ -320,11 +331,12 @@ class AlignedWindows(WindowFunction):
         return (end, end) if self._windows is None else first_and_last_end(self._windows, end)
 
     def slice_ends(self, rows: Changelog) -> pa.Array:
-        """Return a column that is equal for the rows of one slice in event time."""
+        """Return the slice of each row in event time, by which a local aggregation groups rows."""
         times = rows.columns[self._times[0]]
         if self._windows is None:
             return times
         valid = non_null([times], rows.length)
+        # The arbitrary number in a NULL slot becomes 0. Event time needs no `reached_ms`.
         local_ms = self.local_times(column_of(numbers(times) * valid), np.zeros(0, np.int64))
         return column_of(slice_end(self._windows, local_ms), valid=valid)
 
@@ -372,6 +384,7 @@ class AlignedWindows(WindowFunction):
         horizons = self.horizons(reached_ms)
         # Hopping windows with gaps leave slices without windows, whose last end precedes the first.
         is_open = np.maximum(horizons, first - 1) < last
+        # After a local aggregation, a row represents `sizes` input rows.
         self.late.inc(int(rows.sizes[~is_open & (first <= last)].sum()))
         accepted = np.flatnonzero(is_open)
         if len(accepted):
@@ -399,6 +412,7 @@ class AlignedWindows(WindowFunction):
         return None if self._next_end is None else self.timeline.last_ms(self._next_end)
 
     def is_silent(self, advanced_ms: int, watermark_ms: int) -> bool:
+        """Return whether no window can end between the times, so the engine may keep buffering."""
         if self._windows is None or not self.in_event_time:
             return False
         # Every window ends at the end of a slice.
@@ -406,6 +420,15 @@ class AlignedWindows(WindowFunction):
         return self.horizon(watermark_ms) < next_end
 
     def advance(self, time_ms: int) -> Iterator[RecordBatch]:
+        """Emit the closed windows in the order of their ends.
+
+        `_closed` yields consecutive windows, so that they share output batches. The loop here
+        repeats only if `_closed` has stopped for a cumulating merge. Both loops delete slices, and
+        keep `slice_ends` equal to `sorted(self._slices)` without sorting all slices again.
+
+        The invariants hold only once this generator is exhausted. The engine ensures that before
+        any other call or snapshot, and `results` exhausts `_closed`.
+        """
         horizon = self.horizon(time_ms)
         if self._next_end is None or self._next_end > horizon:
             return
@@ -488,6 +511,8 @@ class AlignedWindows(WindowFunction):
             window_ends = range(first_end, last_end + 1, self._step_ms)
             assert part.next_end in window_ends, "a part waits for a window without its slice"
         assert self._next_end == self._least_next_end(), "the end of the next window is stale"
+        values = [value for table in tables for _, value in self.state.window(table).items()]
+        self.contents.check_invariants(values)
 
 
 @dataclass(slots=True)
@@ -621,7 +646,7 @@ class SessionWindows(WindowFunction):
         groups = np.full(rows.length, -1, np.int64)
         groups[list(chain.from_iterable(members))] = session_ids.repeat(list(map(len, members)))
         accepted = np.flatnonzero(groups >= 0)
-        self.late.inc(rows.length - len(accepted))
+        self.late.inc(rows.length - len(accepted))  # sessions have no local aggregation
         values = [value for session in sessions for value in session.values]
         owners = session_ids.repeat([len(session.values) for session in sessions])
         stored = Stored(values, owners, keys)
@@ -643,6 +668,8 @@ class SessionWindows(WindowFunction):
         ]
         size_max = inline_max(self.state.entries, is_scanned=True)
         for index, (key, old, new) in enumerate(zip(keys, loaded, sessions_by_key, strict=True)):
+            # For a tree, `old` and `new` have only the touched sessions, so an earlier timer may
+            # exist. A redundant timer is harmless, because `_split` checks the ends.
             if new and (not old or new[0].end < _end_of(old[0])):
                 self._timers.add(new[0].end, key)
             if index in trees or len(new) > size_max:
@@ -663,7 +690,7 @@ class SessionWindows(WindowFunction):
 
     def _closed(self, horizon: int) -> Iterator[Closed]:
         """Yield and remove the sessions up to `horizon`."""
-        large = self.state.entries.owners
+        large_keys = self.state.entries.owners  # the state keys that have collections
         while timers := list(islice(self._timers.due(horizon), _GROUPS_MAX)):
             keys = list(dict.fromkeys([key for _, key, _ in timers]))
             closed: list[Closed] = []
@@ -672,7 +699,7 @@ class SessionWindows(WindowFunction):
                 ended, rest = self._split(key, sessions or (), horizon)
                 closed += [(start, end, (value,)) for start, end, value in ended]
                 remaining.append(rest)
-                if key in large:
+                if key in large_keys:
                     self.released += ended
             self._sessions.put(keys, remaining)
             yield from sorted(closed, key=_end_of)
@@ -697,12 +724,17 @@ class SessionWindows(WindowFunction):
     def check_invariants(self) -> None:
         """Assert the invariants of the class docstring. Only the earliest timer is visible."""
         timer_ms = self._timers.next_ms()
+        values, tree_addresses = [], []
         for _, sessions in list(self._sessions.items()):
             if type(sessions) is Handle:
                 tree = SortedMap(self.state.entries, sessions)
                 tree.check_invariants()
+                if tree.address is not None:
+                    tree_addresses.append(tree.address)
                 sessions = list(tree.values())
             assert all(end - start >= self._gap_ms for start, end, _ in sessions), "short session"
             for (_, end, _), (next_start, _, _) in pairwise(sessions):
                 assert end < next_start, "two sessions were not merged"
             assert timer_ms is not None and timer_ms <= _end_of(sessions[0]), "a timer is missing"
+            values += [value for _, _, value in sessions]
+        self.contents.check_invariants(values, tree_addresses)

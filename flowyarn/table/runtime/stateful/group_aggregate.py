@@ -1,8 +1,9 @@
 """Group aggregation for GROUP BY without a window, like Flink's `GroupAggFunction`.
 
 A *group* has the accumulators of a key, from the key's first row until all its rows are retracted.
-A key can therefore have several consecutive groups within one batch. In arrays, a key is an index
-into the distinct keys of the batch. A batch is processed in four phases:
+A key can therefore have several consecutive groups within one batch. `keys` has the distinct state
+keys of the batch. Elsewhere, as in `row_keys`, a key is an index into that list. A batch is
+processed in four phases:
 
 1. Load the stored groups, and assign each change to a group (`_lifetimes`).
 2. Aggregate the changes. Compute a result after each change, or only one result per key if the
@@ -14,6 +15,7 @@ In batch mode (`at_end`), only `advance` computes results, at the end of the inp
 
 The state "groups" has `(accumulators, last emitted row)` per key. The row is packed into `bytes`.
 Between calls, each stored group has at least one row, and has an emitted row except in batch mode.
+Packed rows and accumulators are never empty, even without columns, so only None is falsy.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ import pyarrow as pa
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.table.plan.aggregates import Aggregate
+from flowyarn.table.runtime.operators.changelog import INSERT
 from flowyarn.table.runtime.stateful import shapes
 from flowyarn.table.runtime.stateful.accumulators import Aggregation, Groups
 from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, last_rows
@@ -62,6 +65,7 @@ class GroupAggregation(BatchFunction):
     def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
         super().start(state, runtime_context)
         (source,) = self.signature.inputs
+        # These differ only for PERCENTILE: repeated results use a tree, and a single result sorts.
         kernel = stored_kernel if self.changes.at_end else running_kernel
         self._aggregation = Aggregation(
             source.types, source.keys, self._aggregates, source.has_kinds, state.entries, kernel
@@ -75,6 +79,8 @@ class GroupAggregation(BatchFunction):
 
     def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
         aggregation, merges_changes = self._aggregation, self.merges_changes(rows)
+
+        # Phase 1: load and assign groups.
         keys, row_keys = self.keys(rows)
         stored, stored_keys, emitted = self._load(keys)
         groups, count = row_keys, len(keys)
@@ -86,6 +92,7 @@ class GroupAggregation(BatchFunction):
                 return
             rows, row_keys = rows.select(applied), row_keys[applied]
 
+        # Phase 2: aggregate.
         lasts = last_rows(row_keys, len(keys))
         changed_keys = np.flatnonzero(lasts >= 0)  # the other keys had only dropped retractions
         last_groups = groups[lasts[changed_keys]]
@@ -99,6 +106,7 @@ class GroupAggregation(BatchFunction):
         remains = merged.counts[last_groups] != 0
         remaining = merged.select(last_groups[remains])
 
+        # Phase 3: form the updates.
         befores: list[bytes | None] = []
         afters: list[bytes | None] = []
         repeats = merges_changes and self._repeats_rows
@@ -107,11 +115,14 @@ class GroupAggregation(BatchFunction):
         elif not self.changes.at_end:
             results = aggregation.results(remaining)
             if repeats and not remains.all():
-                new_keys = [key for key in changed_keys[~remains].tolist() if not emitted[key]]
-                for key, first_result in self._first_results(rows, row_keys, new_keys):
+                # A *transient* key was created and emptied within this batch. Treat its first
+                # result as emitted, to delete any row that a failed attempt has written.
+                transient = [key for key in changed_keys[~remains].tolist() if not emitted[key]]
+                for key, first_result in self._first_results(rows, row_keys, transient):
                     emitted[key] = first_result
             befores, afters = self._replace_results(emitted, changed_keys, results, remains)
 
+        # Phase 4: store and emit.
         self._store(keys, emitted, changed_keys.tolist(), remains, remaining)
         yield from self.updates(self.output, befores, afters, repeats=repeats)
 
@@ -123,16 +134,20 @@ class GroupAggregation(BatchFunction):
         return stored, stored_keys, [state and state[_EMITTED] for state in states]
 
     def _replace_results(
-        self, emitted: list[bytes | None], keys: Ints, results: list[pa.Array], has_result: Flags
+        self,
+        emitted: list[bytes | None],
+        key_indices: Ints,
+        results: list[pa.Array],
+        has_result: Flags,
     ) -> tuple[list[bytes | None], list[bytes | None]]:
-        """Record the new row of each of `keys` in `emitted`, and return the old and the new rows.
+        """Record the new row of each key in `emitted`, and return the old and the new rows.
 
         Args:
             results: The rows for the positions at which `has_result` is true.
         """
         befores = []
         afters = _scattered(self.output.pack(results, int(has_result.sum())), has_result)
-        for key, row in zip(keys.tolist(), afters, strict=True):
+        for key, row in zip(key_indices.tolist(), afters, strict=True):
             befores.append(emitted[key])
             emitted[key] = row
         return befores, afters
@@ -154,22 +169,22 @@ class GroupAggregation(BatchFunction):
         )
 
     def _first_results(
-        self, rows: Changelog, row_keys: Ints, new_keys: list[int]
+        self, rows: Changelog, row_keys: Ints, transient: list[int]
     ) -> Iterable[tuple[int, bytes]]:
         """Return each key with the packed result of its first row.
 
         The deletion of a group that was never emitted needs a real result, because downstream
         expressions and NOT NULL checks also apply to deleted rows.
         """
-        if not new_keys:
+        if not transient:
             return ()
         present, firsts = np.unique(row_keys, return_index=True)
-        first_rows = rows.select(firsts[np.searchsorted(present, new_keys)])
-        aggregation, count = self._aggregation, len(new_keys)
+        first_rows = rows.select(firsts[np.searchsorted(present, transient)])
+        aggregation, count = self._aggregation, len(transient)
         groups = aggregation.merge(
             aggregation.unpack([]), np.zeros(0, np.int64), count, (first_rows, np.arange(count))
         )
-        return zip(new_keys, self.output.pack(aggregation.results(groups), count), strict=True)
+        return zip(transient, self.output.pack(aggregation.results(groups), count), strict=True)
 
     def advance(self, time_ms: int) -> Iterator[RecordBatch]:
         """Emit the final rows in batch mode."""
@@ -181,12 +196,13 @@ class GroupAggregation(BatchFunction):
             yield self._final_rows(aggregation.unpack([state[_ACCUMULATORS] for _, state in chunk]))
         self._state.put(keys, [None] * len(keys))
         if not keys and not self.signature.inputs[0].keys:
-            # An aggregation without GROUP BY has a result even if there are no rows.
+            # An aggregation without GROUP BY has a result even if there are no rows, such as a
+            # COUNT of 0. Merging no states into one group creates its empty accumulators.
             nothing = aggregation.unpack([])
             yield self._final_rows(aggregation.merge(nothing, np.zeros(0, np.int64), 1))
 
     def _final_rows(self, groups: Groups) -> RecordBatch:
-        kinds = np.zeros(len(groups.counts), np.int8)
+        kinds = np.full(len(groups.counts), INSERT, np.int8)
         return self.emitted(Changelog(self._aggregation.results(groups), kinds))
 
     def check_invariants(self) -> None:
@@ -197,31 +213,32 @@ class GroupAggregation(BatchFunction):
             assert (emitted[key] is None) == self.changes.at_end, "the emitted row is wrong"
 
 
-def _lifetimes(keys: Ints, signs: Ints, counts: Ints) -> tuple[Ints, Ints, int]:
+def _lifetimes(row_keys: Ints, signs: Ints, counts: Ints) -> tuple[Ints, Ints, int]:
     """Assign changes to groups, starting a new group whenever a key has no rows.
 
     A new group does not inherit rounding errors or unmatched retractions. A retraction for a key
     without rows is dropped, because the row was never added or its group has expired.
 
     Args:
-        keys: The key of each change, which is also the number of the key's stored group.
+        row_keys: The key of each change, which is also the number of the key's stored group.
         counts: The number of rows in each stored group.
 
     Returns:
-        The changes that apply, the group of each of them, and the number of groups.
+        The changes that apply, the group of each of them, and the number of groups. That number
+        includes groups without changes, because an emptied key reserves its next group at once.
 
     Key 0 loses its only row, ignores the next retraction, and then starts group 2:
 
     >>> _lifetimes(np.array([0, 0, 1, 0]), np.array([-1, -1, 1, 1]), counts=np.array([1, 0]))
     (array([0, 2, 3]), array([0, 1, 2]), 3)
     """
-    prefixes = Prefixes(keys)
-    totals = counts[keys] + prefixes.sums(signs)
+    prefixes = Prefixes(row_keys)
+    totals = counts[row_keys] + prefixes.sums(signs)
     if totals.min() > 0:
-        return np.arange(len(keys)), keys, len(counts)
+        return np.arange(len(row_keys)), row_keys, len(counts)
     sizes, current, count = counts.tolist(), list(range(len(counts))), len(counts)
     applied, groups = [], []
-    for row, (key, sign) in enumerate(zip(keys.tolist(), signs.tolist(), strict=True)):
+    for row, (key, sign) in enumerate(zip(row_keys.tolist(), signs.tolist(), strict=True)):
         if sizes[key] + sign >= 0:
             applied.append(row)
             groups.append(current[key])

@@ -45,7 +45,7 @@ class PagedList(Tree):
             del self[stop - collections.BUFFERED_MAX : stop]
             stop -= collections.BUFFERED_MAX
         if length or added:
-            path, leaf, offset = self._locate(start, length)
+            path, leaf, offset = self._locate(start, overwritten=length)
             leaf.keys[offset : offset + length] = added
             self._changed(path, leaf, len(added) - length)
 

@@ -13,7 +13,7 @@ which are the rows with one sort key, without decoding a row:
 
 1. Load the rankings of the batch's keys, and drop the input rows that cannot matter.
 2. Divide the changes into *steps*, whose net effect is emitted. A step is one change, or all
-   changes of a key if the batch may be merged.
+   changes of a key if the batch may be merged or the function is a sort (`at_end`).
 3. Apply the steps. If the output has rank numbers or a single rank, compare the old and the new row
    of each rank (`_replace_ranks`). Otherwise, count the rows that enter and leave the rank range
    (`_exchange_rows`).
@@ -80,7 +80,7 @@ _ROWS_MAX: Final = 8_192
 
 @dataclass(frozen=True)
 class Ranks:
-    """The order of the rows of a key, and the range of ranks to emit. See `Rank`.
+    """The order of the rows of a key, and the range of ranks to emit.
 
     Attributes:
         first, last: The inclusive range, starting at 1. If `last` is None, the range has no end.
@@ -112,7 +112,10 @@ class Ranking:
 
     - On insert-only input, the limit is the last rank to emit.
     - If updates only improve a row, a later row can enter the range only by its own update. The
-      limit is then `_SPARE_ROWS` higher, provided that such a ranking needs no tree.
+      limit is then `_SPARE_ROWS` higher, provided that such a ranking needs no tree. Any number of
+      spare rows yields a correct result once all updates are complete, because the rows that have
+      displaced a row never sort after it. If more retractions than `_SPARE_ROWS` await their new
+      rows at once, the last ranks can be vacant or wrong until these rows arrive.
     - Otherwise, there is no limit, because retractions can move any row into the range.
     """
 
@@ -168,8 +171,10 @@ class Ranking:
     ) -> tuple[list[Change], Ints]:
         """Return the changes for rows, and the group of each change.
 
+        On updating input with a limit, the rows that sort after a full ranking are always omitted.
+
         Args:
-            prunes: Whether to omit the rows that other rows of the batch would displace.
+            prunes: Whether to omit the insert-only rows that other rows of the batch displace.
         """
         keys = sort_keys(rows.columns, self._layout.types, self._ranks.order, rows.length)
         relevant = None
@@ -195,7 +200,9 @@ class Ranking:
             ranked.insert(index, row)
             return index, row
         if self._limit is not None:
-            del ranked[self._limit :]  # limits the search among ties
+            # Insertions leave displaced rows beyond the limit until `saved`. These rows are not
+            # needed (see the class docstring), and would lengthen the search among ties.
+            del ranked[self._limit :]
         start, end = bisect_left(ranked, key), bisect_left(ranked, key[:-1] + _AFTER_TIES)
         offset = self._layout.find(row, ranked[start:end])
         # A missing row was never added, has expired or was beyond the limit.
@@ -233,7 +240,7 @@ class Ranking:
         return columns, origins
 
     def check_invariants(self, value: Any) -> None:
-        """Assert the invariants of the module docstring for a state value."""
+        """Assert the module's invariants, except the order of ties, as arrivals are not stored."""
         if isinstance(ranked := opened(self._entries, value), SortedList):
             ranked.check_invariants()
         rows, layout = list(ranked), self._layout
@@ -267,6 +274,10 @@ def _best_of_batch(keys: pa.Array, groups: Ints, limit: int, latest_first: bool)
 
 class TopN(BatchFunction):
     """Maintains the rows of each key whose rank is within a range.
+
+    With `signature.repeats_rows`, the consumer is an upsert sink, to which a failed attempt with
+    other batches may have written intermediate rows. Changes that cancel out are then emitted too.
+    `changes.input_has_row_kind` and the input layout's `has_kinds` both indicate updating input.
 
     Args:
         deduplicates: Whether the ranking keeps the latest insert-only row of each key. As in Flink,
@@ -305,9 +316,12 @@ class TopN(BatchFunction):
 
         values = list(map(ranking.saved, rankings, keys))
         if self.changes.ttl_ms and (self.changes.input_has_row_kind or self._deduplicates):
-            # A write restarts the TTL. An unknown retraction or an older duplicate must not.
+            # A write restarts the TTL, so omit the keys that had only unknown retractions (updating
+            # input) or only older duplicates (deduplication). Their rankings are unchanged.
             if self.changes.input_has_row_kind:
                 added = set(row_keys[rows.signs > 0].tolist())
+                # Any other key can only have lost rows. That also changes the handle of a tree,
+                # which contains its size.
                 used = [n for n, old in enumerate(stored) if n in added or values[n] != old]
             else:
                 used = _groups_with_new_leader(stored, changes, groups)
@@ -354,6 +368,8 @@ class TopN(BatchFunction):
                 ranks.append(index + 1)
                 index += 1
             if occupants:
+                # If `a` grows to `a b c` and shrinks to `a b`, the occupants are b and c. Index 1
+                # was handled above. Index 2 is vacant again, and yields (c, None) for rank 3.
                 first_vacant = max(start, old_size, len(ranked))
                 for index in range(old_size + len(occupants))[first_vacant:stop]:
                     befores.append(occupants[index - old_size])
@@ -406,7 +422,10 @@ class TopN(BatchFunction):
         return _Updates(befores, afters, None)
 
     def advance(self, time_ms: int) -> Iterator[RecordBatch]:
-        """Emit the final rows of a sort at the end of the input."""
+        """Emit the final rows of a sort at the end of the input.
+
+        The planner sets `at_end` only for a full sort, which has no rank range and no rank numbers.
+        """
         if self.changes.at_end and time_ms == MAX_WATERMARK:
             for key, value in list(self._state.items()):
                 rows = iter(opened(self._entries, value))

@@ -27,7 +27,11 @@ State layout, which savepoints contain:
 - A leaf is stored as `(keys, values, [])`, and an inner node as `(keys, pages, sizes)`.
 - Each node except the root is a *page*: an entry of a map state (`Entries`) under its page number.
 - The root is in the `Handle` that `save` returns, which the caller stores in its state value. The
-  handle's header is `(size, last page number, root)`. Changes are buffered until `save`.
+  handle's header is `(size, last page number, root)`.
+
+Pages are overwritten in place, so the first change invalidates the old handle, and the caller must
+then store the result of `save`. Changes are buffered, but any later access, even a read, may write
+them early (`_limit_memory`). A tree that is only read writes nothing, and its handle remains valid.
 
 Invariants between operations, which `check_invariants` verifies:
 
@@ -36,7 +40,8 @@ Invariants between operations, which `check_invariants` verifies:
 3. The sizes in the inner nodes and the size of the tree are exact.
 4. A child's bound is its first key, except for the leaves of `SortedCounts`.
 5. In a sorted tree, the keys ascend strictly. A leaf's bound is greater than all keys of earlier
-   leaves, and at most the leaf's first key. No search uses the bound of the leftmost leaf.
+   leaves, and at most the leaf's first key. The leftmost leaf is exempt, because no search uses its
+   bound. `SortedCounts` can insert a smaller key there without lowering the bound.
 6. An open page that differs from its stored form is among the buffered changes.
 """
 
@@ -55,6 +60,7 @@ from flowyarn.table.runtime.stateful import collections
 from flowyarn.table.runtime.stateful.collections import Entries, Handle, StoredCollection, StoredMap
 
 #: The *canonical form* of a SQL value is hashable, and equal for equal values, including NaN.
+#: The form of NaN is the singleton `...`, so `is` also recognizes it after unpickling.
 NAN_FORM: Final = canonical(math.nan)
 
 #: The number of pages that a tree keeps open.
@@ -167,12 +173,14 @@ class Tree(StoredCollection):
             node = self._pages.get(number) or self._page(number)
         return path, node, bisect_left(node.keys, key)
 
-    def _locate(self, position: int, length: int = 0) -> tuple[Path, Leaf, int]:
+    def _locate(self, position: int, overwritten: int = 0) -> tuple[Path, Leaf, int]:
         """Return the path and the leaf for a position, and the offset within that leaf.
 
         Args:
-            length: For a tree without values, the number of keys that the caller will replace. They
-                are merged into the returned leaf, so the caller must then call `_changed`.
+            overwritten: If not 0, the call is destructive. It prepares a slice assignment of
+                `PagedList`, a tree without values, by merging this number of positions into the
+                returned leaf. Their keys may be lost. The caller must replace or delete all of
+                them, and then call `_changed`.
         """
         self._limit_memory()
         node, path = self._root, []
@@ -180,7 +188,7 @@ class Tree(StoredCollection):
             if (starts := node.starts) is None:
                 starts = node.starts = [0, *accumulate(node.sizes[:-1])]
             child = bisect_right(starts, position) - 1
-            if length and (end := bisect_left(starts, position + length)) > child + 1:
+            if overwritten and (end := bisect_left(starts, position + overwritten)) > child + 1:
                 self._merge_children(node, child, end)
             path.append((node, child))
             position -= starts[child]
@@ -454,6 +462,7 @@ class SortedList(StoredCollection):
             _, value = self._values.item(index)
             return value
         positions = range(len(self))[index]
+        assert positions.step == 1, "slices with a step are not supported"
         return list(islice(self._values.values(positions.start), len(positions)))
 
     def position(self, sort_key: bytes) -> int:
@@ -468,7 +477,8 @@ class SortedList(StoredCollection):
         Args:
             first: Whether the value precedes those with the same sort key. Its serial number is
                 then negated.
-            removable: Whether to index the value for `discard`.
+            removable: Whether to index the value for `discard`. It must be the same for all values
+                of a list. Only a list without an index supports `truncate`.
         """
         self._serial += 1
         serial = _SERIAL_BIAS + (-self._serial if first else self._serial)
@@ -487,6 +497,7 @@ class SortedList(StoredCollection):
                     index[tail] = place
         return self._values.put(place, value)
 
+    #: For aggregate kernels, which expect a `list`. It appends only if no value has a sort key.
     append = insert
 
     def extend(self, values: Iterable[Any]) -> None:
@@ -532,6 +543,7 @@ class SortedCounts(Tree):
 
     An entry occupies `count * _weight(key)` positions. The weight is 0 by default, so most changes
     affect no size and rewrite only a leaf. The leaf's bound may then differ from its first key.
+    The subclass for PERCENTILE has positive weights, so that `_locate` finds the value of a rank.
 
     The handle's header is `(number of entries in the tree, handle of the tree, handle of the map)`.
     """

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from deadline import DEADLINE_S, HOUR_S
+from deadline import DEADLINE_S
 from processes import await_condition
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
@@ -47,19 +47,49 @@ async def echo(scope: Scope, receive: Receive, send: Send) -> None:
     await answer(scope, receive, send)
 
 
+class ManualLoop(asyncio.SelectorEventLoop):
+    """An event loop whose timeouts expire only if the test advances its clock."""
+
+    _now_s = 0.0
+
+    def time(self) -> float:
+        self._now_s += 1e-9  # the server orders its connections by their age
+        return self._now_s
+
+    def advance(self, seconds: float) -> None:
+        """Let the server process the data that has arrived, and then advance the clock."""
+
+        async def step() -> None:
+            for _ in range(20):  # a new connection needs several iterations until it is read
+                await asyncio.sleep(0)
+            self._now_s += seconds
+
+        asyncio.run_coroutine_threadsafe(step(), self).result(DEADLINE_S)
+
+    def advance_until_closed(self, *connections: socket.socket) -> None:
+        await_condition(lambda: self.advance(0.1) or not any(map(_is_open, connections)))
+
+
 @pytest.fixture
-def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
+def loop() -> Iterator[ManualLoop]:
+    with contextlib.closing(ManualLoop()) as loop:
+        yield loop
+
+
+@pytest.fixture
+def port(monkeypatch: pytest.MonkeyPatch, loop: ManualLoop) -> Iterator[int]:
     """The port of a server with short timeouts and a low connection limit."""
-    with running(monkeypatch) as port:
+    with running(monkeypatch, loop) as port:
         yield port
 
 
 @contextlib.contextmanager
-def running(monkeypatch: pytest.MonkeyPatch, tls: ssl.SSLContext | None = None) -> Iterator[int]:
+def running(
+    monkeypatch: pytest.MonkeyPatch, loop: ManualLoop, tls: ssl.SSLContext | None = None
+) -> Iterator[int]:
     monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", 0.5)
     monkeypatch.setattr(listener, "BODY_TIMEOUT_S", 0.5)
     monkeypatch.setattr(listener, "CONNECTIONS_MAX", 8)
-    loop = asyncio.new_event_loop()
     listening = socket.create_server(("127.0.0.1", 0))
     port: int = listening.getsockname()[1]
     server = RestServer(echo, [listening], tls)
@@ -71,10 +101,11 @@ def running(monkeypatch: pytest.MonkeyPatch, tls: ssl.SSLContext | None = None) 
     thread.start()
     asyncio.run_coroutine_threadsafe(start(), loop).result(DEADLINE_S)
     yield port
-    asyncio.run_coroutine_threadsafe(server.close(), loop).result(DEADLINE_S)
+    closing = asyncio.run_coroutine_threadsafe(server.close(), loop)
+    await_condition(lambda: loop.advance(0.1) or closing.done())
+    closing.result()
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
-    loop.close()
 
 
 def connect(port: int, sent: bytes = b"") -> socket.socket:
@@ -110,22 +141,25 @@ def ask(port: int, path: str = "/") -> bytes:
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\nGET / HTTP/1.1\r\n",
     ],
 )
-def test_server_closes_connection_on_incomplete_request(port: int, sent: bytes) -> None:
+def test_server_closes_connection_on_incomplete_request(
+    port: int, sent: bytes, loop: ManualLoop
+) -> None:
     with connect(port, sent) as connection:
+        loop.advance_until_closed(connection)
         assert rest_of(connection).count(b"hello") == sent.count(b"\r\n\r\nGET")
 
 
-def test_trickled_headers_do_not_keep_connection_open(port: int) -> None:
+def test_trickled_headers_do_not_keep_connection_open(port: int, loop: ManualLoop) -> None:
     with connect(port, b"GET / HTTP/1.1\r\n") as connection:
         deadline = time.monotonic() + DEADLINE_S
         with pytest.raises(OSError):
             while True:
                 connection.sendall(b"X-Slow: 1\r\n")
                 assert time.monotonic() < deadline
-                time.sleep(0.1)
+                loop.advance(0.1)
 
 
-def test_server_does_not_wait_for_unneeded_request_body(port: int) -> None:
+def test_server_does_not_wait_for_unneeded_request_body(port: int, loop: ManualLoop) -> None:
     head = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n"
     with connect(port, head) as connection:
         assert connection.recv(1000).startswith(b"HTTP/1.1 200")
@@ -134,22 +168,19 @@ def test_server_does_not_wait_for_unneeded_request_body(port: int) -> None:
             while True:
                 connection.sendall(b"x")
                 assert time.monotonic() < deadline
-                time.sleep(0.1)
+                loop.advance(0.1)
 
 
-def test_server_reads_slow_request_body(port: int) -> None:
+def test_server_reads_slow_request_body(port: int, loop: ManualLoop) -> None:
     head = b"POST /read HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 10\r\n\r\n"
     with connect(port, head) as connection:
         for _ in range(10):
-            time.sleep(0.1)  # the total exceeds the timeout, but no single pause does
+            loop.advance(0.1)  # the total exceeds the timeout, but no single pause does
             connection.sendall(b"x")
         assert rest_of(connection).endswith(b"\r\n\r\n10")
 
 
-def test_stalled_connections_do_not_block_other_clients(
-    port: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
+def test_stalled_connections_do_not_block_other_clients(port: int) -> None:
     connections = [connect(port, b"GET") for _ in range(50)]
     try:
         assert ask(port).endswith(b"hello")
@@ -158,14 +189,16 @@ def test_stalled_connections_do_not_block_other_clients(
             connection.close()
 
 
-def test_server_disconnects_client_that_does_not_read_response(port: int) -> None:
+def test_server_disconnects_client_that_does_not_read_response(port: int, loop: ManualLoop) -> None:
     with connect(port, b"GET /large HTTP/1.1\r\nHost: x\r\n\r\n") as connection:
         # The response does not fit into the socket buffers.
-        await_condition(lambda: not _is_open(connection), pause_s=0.05)
+        loop.advance_until_closed(connection)
         assert len(rest_of(connection)) < len(LARGE)
 
 
-def test_pipelining_clients_that_never_read_do_not_block_other_clients(port: int) -> None:
+def test_pipelining_clients_that_never_read_do_not_block_other_clients(
+    port: int, loop: ManualLoop
+) -> None:
     """Each response is small, but is queued until the previous responses are read."""
     many = b"GET /page HTTP/1.1\r\nHost: x\r\n\r\n" * 400
     with contextlib.ExitStack() as stack:
@@ -175,7 +208,7 @@ def test_pipelining_clients_that_never_read_do_not_block_other_clients(port: int
             connection.connect(("127.0.0.1", port))
             connection.sendall(many)
         assert ask(port).endswith(b"hello")
-        await_condition(lambda: not any(map(_is_open, connections)))
+        loop.advance_until_closed(*connections)
 
 
 def test_pipelining_clients_that_are_being_answered_do_not_block_other_clients(port: int) -> None:
@@ -194,13 +227,13 @@ def _is_open(connection: socket.socket) -> bool:
         return any(line.split()[2].endswith(port) and line.split()[3] == "01" for line in table)
 
 
-def test_slow_reader_receives_complete_response(port: int) -> None:
+def test_slow_reader_receives_complete_response(port: int, loop: ManualLoop) -> None:
     request = b"GET /large HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
     with connect(port, request) as connection:
         received = 0
         while data := connection.recv(1 << 20):
             received += len(data)
-            time.sleep(0.05)
+            loop.advance(0.05)
         assert received > len(LARGE)
 
 
@@ -208,22 +241,25 @@ def test_slow_reader_receives_complete_response(port: int) -> None:
     "sent",
     [b"\x16\x03\x01\x02\x00\x01\x00", b"PRI * HTTP/2.0\r\n\r\n", b"\0" * 1000, b"A" * 200_000],
 )
-def test_malformed_input_does_not_affect_other_clients(port: int, sent: bytes) -> None:
+def test_malformed_input_does_not_affect_other_clients(
+    port: int, sent: bytes, loop: ManualLoop
+) -> None:
     with connect(port) as connection:
         try:
             connection.sendall(sent)
         except OSError:
             pass
-        rest_of(connection)
+        loop.advance_until_closed(connection)
     assert ask(port).endswith(b"hello")
 
 
-def test_stalled_tls_handshakes_do_not_block_other_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_tls_handshakes_do_not_block_other_clients(
+    monkeypatch: pytest.MonkeyPatch, loop: ManualLoop
+) -> None:
     """Each handshake uses a file descriptor and a buffer, so the oldest handshake is evicted."""
     monkeypatch.setattr(listener, "HANDSHAKES_MAX", 4)
     secret = b"s" * 32
-    with running(monkeypatch, issue_certificates(secret).server_context()) as port:
-        monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
+    with running(monkeypatch, loop, issue_certificates(secret).server_context()) as port:
         silent = [connect(port) for _ in range(20)]
         assert [rest_of(connection) for connection in silent[:16]] == [b""] * 16
         context = issue_certificates(secret).client_context()

@@ -49,7 +49,7 @@ _ALTERNATIVES: Final = {
     r"table\.descriptors\.Json": (
         "use CREATE TABLE t (...) WITH ('connector' = '...', 'format' = 'json')"
     ),
-    r"table\.descriptors\.((Custom)?(Connector|Format)|ConnectTable)Descriptor": (
+    r"table\.descriptors\.((Custom)?(Connector|Format)|(Connect|Stream|Batch)Table)Descriptor": (
         "use CREATE TABLE t (...) WITH ('connector' = '...', 'format' = '...')"
     ),
     r"table\.descriptors\.HBase": "use the jdbc connector, or an HBase client in a Python function",

@@ -8,7 +8,10 @@ from typing import Final
 from flowyarn.errors import ProgramError
 from flowyarn.table.expression import Expression
 
-_EXAMPLE: Final = 'col("a"), col("a") > 1, col("a").sum.alias("total") or call("f", col("a"))'
+_EXAMPLE: Final = (
+    'col("a"), col("a") > 1, col("a").sum.alias("total"), col("a").desc, col("ts").rowtime, '
+    'col("a").sum.over(col("w")) or call("f", col("a"))'
+)
 
 
 def as_expression(value: object, example: str = _EXAMPLE) -> Expression:

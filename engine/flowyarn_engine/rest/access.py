@@ -65,8 +65,9 @@ _AUTHORIZER: Final = "authorizer"
 CURL_EXAMPLE: Final = "curl -H 'Authorization: Bearer TOKEN' URL"
 _NEEDS_TOKEN: Final = (
     f"This request requires an access token. Send it as in `{CURL_EXAMPLE}`. To get the token, run "
-    "`flow web` or `flow web -m HOST:PORT` as the user who started this server, and copy the part "
-    "after `#token=`. In a browser, open the whole URL."
+    "`flow web` as the user who started this server, and copy the part after `#token=`. Add "
+    "`-m HOST:PORT` for a history server or another cluster than your default. In a browser, open "
+    "the whole URL."
 )
 _NEEDS_FULL_ACCESS_TOKEN: Final = (
     "This request requires the full-access token, which `flow` commands send automatically. For "

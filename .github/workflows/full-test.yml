@@ -50,6 +50,20 @@ jobs:
           name: ${{ matrix.part }}
           path: build/full-test
 
+  time-limits:
+    name: Recovery times and other limits
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: python:3.11-bookworm
+      options: --init --privileged --shm-size=2g
+    steps:
+      - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory "$PWD"
+      - run: scripts/bench time-limits
+        env:
+          FLOW_LOCKED: "yes"
+
   status:
     name: Report
     needs: part

@@ -2,7 +2,7 @@
 
 The parts run in a temporary clone, so a result describes a commit and not the working tree. Results
 are stored outside the checkout, where all clones on the machine share them. This module needs only
-the standard library, because each clone installs its own environment.
+the standard library of Python 3.9, because each clone installs its own environment.
 """
 
 from __future__ import annotations
@@ -20,11 +20,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
-from datetime import UTC, datetime
 from itertools import groupby
 from pathlib import Path
 
-from tests.runner.parts import PARTS
+from tests.runner.parts import EXPECTED_SKIPS, PARTS
 from tests.runner.reports import read_cases
 
 
@@ -33,14 +32,19 @@ class Result:
     """One finished run of a part.
 
     Attributes:
+        verdict: "passed", "FAILED", or "INCOMPLETE" if the machine could not run some tests.
         tests: The number of tests by outcome.
     """
 
     part: str
     commit: str
-    has_passed: bool
+    verdict: str
     duration_s: float
     tests: dict[str, int]
+
+    @property
+    def has_passed(self) -> bool:
+        return self.verdict == "passed"
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -111,7 +115,7 @@ def _interpreter(python: str, clone: Path) -> str:
 
 def _run_part(name: str, commit: str, clone: Path, interpreter: str, results: Path) -> None:
     """Run a part, and store its result, log and reports. An interrupted run has no result."""
-    directory = results / name / f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}-{commit[:8]}"
+    directory = results / name / f"{time.time_ns() // 1000}-{commit[:8]}"
     directory.mkdir(parents=True)
     print(f"\nscripts/full-test: {name} at {commit[:8]}, with its log in {directory}", flush=True)
     environ = {**os.environ, "FLOW_LOCKED": "yes", "FLOW_PYTHON": interpreter}
@@ -123,9 +127,12 @@ def _run_part(name: str, commit: str, clone: Path, interpreter: str, results: Pa
 
     if (reports := clone / "build" / "test-reports").exists():
         shutil.move(reports, directory)
-    tests = Counter[str](c.outcome for path in directory.rglob("*.xml") for c in read_cases(path))
-    # A part whose tests were all skipped proves nothing.
-    result = Result(name, commit, exit_code == 0 and tests["passed"] > 0, duration_s, dict(tests))
+    cases = [case for report in directory.rglob("*.xml") for case in read_cases(report)]
+    skips = {case.skip_reason for case in cases if case.outcome == "skipped"} - EXPECTED_SKIPS
+    for reason in sorted(skips):
+        print(f"error: {name} is incomplete, because a test {reason}", file=sys.stderr)
+    verdict = "FAILED" if exit_code != 0 or not cases else "INCOMPLETE" if skips else "passed"
+    result = Result(name, commit, verdict, duration_s, dict(Counter(c.outcome for c in cases)))
     (directory / "result.tmp").write_text(json.dumps(asdict(result)))
     (directory / "result.tmp").rename(directory / "result.json")
 
@@ -139,7 +146,7 @@ def _run_with_log(command: Sequence[str], cwd: Path, environ: dict[str, str], pa
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        process_group=0,
+        start_new_session=True,
     )
     assert process.stdout is not None
     try:
@@ -171,7 +178,7 @@ def _print_status(results: Path, commit: str) -> None:
     for name in PARTS:
         by_commit = _latest_results(results, name)
         current = by_commit.get(commit)
-        verdict = "not run" if current is None else "passed" if current.has_passed else "FAILED"
+        verdict = "not run" if current is None else current.verdict
         if last := next((r for r in (current, *by_commit.values()) if r and r.has_passed), None):
             counts = ", ".join(f"{n} {outcome}" for outcome, n in sorted(last.tests.items()))
             print(row(name, verdict, last.commit[:8], f"{last.duration_s / 60:.1f} min, {counts}"))

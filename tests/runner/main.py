@@ -20,7 +20,7 @@ from pytest import ExitCode
 
 from tests.runner import coverage_report
 from tests.runner.reports import Case, read_cases, time_table
-from tests.runner.stages import ALL, ROOT, SUITES, Stage, UnavailableError, stages
+from tests.runner.stages import ALL, ROOT, SUITES, Stage, stages
 from tests.runner.supervisor import leaked_processes, supervise
 
 _OPTIONS_WITH_A_PATH = ("--deselect", "--ignore", "--ignore-glob")
@@ -226,9 +226,6 @@ def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged
         elif not result.failed:  # for example, a test called os._exit(0)
             print("error: pytest exited before the end of its tests", file=sys.stderr)
             result.exit_code = ExitCode.INTERNAL_ERROR
-    except UnavailableError as error:
-        result.exit_code = ExitCode.OK
-        result.cases = [Case(stage.paths[0], "", "skipped", 0, str(error), ())]
     except subprocess.CalledProcessError as error:
         print(f"error: cannot set up {stage.name}: {error}", file=sys.stderr)
     result.duration_s = time.monotonic() - started

@@ -59,3 +59,12 @@ PARTS = {
     "sanitizers": Part(["scripts/test", "--suite", "sanitizers"]),
     "newest-python": Part(["scripts/test", "--all"], "newest"),
 }
+
+#: The skips that no installation can avoid. Any other skip makes its part incomplete.
+EXPECTED_SKIPS = {
+    "needs atomic renames, which object stores lack",
+    # On the newest Python:
+    "needs Python 3.11 in .venv",
+    "needs a system Python of the version in .venv",
+    "needs a wheel of numpy 1.26.4",
+}

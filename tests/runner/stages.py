@@ -27,10 +27,6 @@ SUITES = {
 ALL = [name for name in SUITES if name not in ("extended", "sanitizers", "kubernetes")]
 
 
-class UnavailableError(Exception):
-    """A stage cannot run on this machine. The message names what is missing."""
-
-
 @dataclass(frozen=True)
 class Interpreter:
     """The Python that runs pytest, with additional environment variables."""
@@ -48,7 +44,7 @@ class Stage:
         suites: Selecting one of these suites selects the stage.
         paths: The tests to collect, relative to the repository.
         parallel_options: The xdist options. They are not used if the user names only one file.
-        set_up: Installs what the stage needs. It may raise `UnavailableError`.
+        set_up: Installs what the stage needs.
         project: The directory of the pytest configuration.
         in_background: Whether the stage runs at the same time as the others.
     """
@@ -97,8 +93,7 @@ def _plugin_stage(plugin: Path) -> Stage:
         pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
         pip += ["--no-deps", "--upgrade", "--target", str(target)]
         subprocess.run([*pip, plugin], check=True)
-        if subprocess.run([*pip, "-r", plugin / "tests" / "requirements.txt"]).returncode != 0:
-            raise UnavailableError(f"needs the packages in {plugin.name}/tests/requirements.txt")
+        subprocess.run([*pip, "-r", plugin / "tests" / "requirements.txt"], check=True)
         yield Interpreter(environ=_first_on_path(str(target)))
 
     tests = str(plugin.relative_to(ROOT) / "tests")

@@ -94,15 +94,20 @@ def test_full_run_resumes_with_the_parts_that_have_not_passed(repository: Reposi
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("problem", [{"end": "exit 1"}, {"outcome": "<skipped/>"}], ids=str)
-def test_result_belongs_to_the_commit(repository: Repository, problem: dict[str, str]) -> None:
+@pytest.mark.parametrize(
+    ("verdict", "problem"),
+    [("FAILED", {"end": "exit 1"}), ("INCOMPLETE", {"outcome": "<skipped/>"})],
+)
+def test_result_belongs_to_the_commit(
+    repository: Repository, verdict: str, problem: dict[str, str]
+) -> None:
     good_commit = repository.commit()
     repository.run("ci")
     repository.commit(**problem)
     repository.edit_tests()  # an uncommitted fix
     exit_code, status = repository.run("ci")
     assert exit_code == 1
-    assert f"ci FAILED {good_commit}" in status
+    assert f"ci {verdict} {good_commit}" in status
 
 
 @pytest.mark.slow

@@ -361,16 +361,17 @@ def _losses_without_ratio(section: Section, peer: str, metric: str) -> dict[str,
 def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Section]) -> str:
     """Return the README's sentences, which explain its chart and state the worst losses."""
     production = sections["production"]
-    to_flink = production.ratios(FLINK, "cpu").values()
-    of_pyflink = [1 / ratio for ratio in production.ratios(PYFLINK, "cpu").values()]
-    sentences = [
-        f"On a backlog in Kafka, flowyarn needs {_range(to_flink)} times the CPU of Flink's Java "
-        "API or SQL."
-    ]
-    if of_pyflink:
-        sentences.append(
-            f"With Python functions, PyFlink needs {_range(of_pyflink)} times flowyarn's CPU."
-        )
+    to_flink = production.ratios(FLINK, "cpu")
+    python = [ratio for case, ratio in to_flink.items() if case.startswith("Python")]
+    sql = [ratio for case, ratio in to_flink.items() if not case.startswith("Python")]
+    claims = {
+        "On a backlog in Kafka, flowyarn's SQL jobs need {} times Flink's CPU.": sql,
+        "A job with Python functions needs {} times the CPU of its Java version on Flink.": python,
+        "PyFlink needs {} times flowyarn's CPU for that job.": [
+            1 / ratio for ratio in production.ratios(PYFLINK, "cpu").values()
+        ],
+    }
+    sentences = [claim.format(_range(ratios)) for claim, ratios in claims.items() if ratios]
     if overloaded := _overloaded_cases(production, FLINK):
         sentences.append(f"Unlike Flink, flowyarn cannot keep up with: {'; '.join(overloaded)}.")
 
@@ -379,9 +380,9 @@ def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Secti
 
     losses = sorted((c for c in comparisons if worst_ratio(c) > 1), key=worst_ratio, reverse=True)
     if losses:
-        sentences.append(f"flowyarn's worst loss in any benchmark is {_worst_case(losses[0])}.")
+        sentences.append(f"flowyarn's worst measured ratio is {_worst_case(losses[0])}.")
     if (to_flink_losses := [c for c in losses if c.peer == FLINK]) and losses[0].peer != FLINK:
-        sentences.append(f"Its worst loss to Flink is {_worst_case(to_flink_losses[0])}.")
+        sentences.append(f"Against Flink, the worst is {_worst_case(to_flink_losses[0])}.")
     return textwrap.fill(" ".join(sentences), 100, break_on_hyphens=False)
 
 

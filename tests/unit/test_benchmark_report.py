@@ -155,8 +155,8 @@ def test_readme_states_the_worst_loss_and_the_worst_loss_to_flink(
     sections["tpch"].series += [_series("q9", "flowyarn", 9), _series("q9", "DuckDB", 1)]
     page.render(sections, root)
     readme = " ".join((root / page.README).read_text().split())
-    assert "in any benchmark is 9.0 times DuckDB's CPU time (TPC-H," in readme
-    assert "to Flink is 8.0 times Flink's CPU time (Nexmark SQL, flat tables," in readme
+    assert "worst measured ratio is 9.0 times DuckDB's CPU time (TPC-H," in readme
+    assert "the worst is 8.0 times Flink's CPU time (Nexmark SQL, flat tables," in readme
 
 
 def test_pages_compare_models_with_their_libraries(

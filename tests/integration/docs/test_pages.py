@@ -43,7 +43,7 @@ def test_guide_examples_print_their_documented_output(page: Path, tmp_path: Path
 
 def test_readme_install_block_runs_an_example_and_the_command_that_ci_runs() -> None:
     [block] = [block for block in blocks_of(ROOT / "README.md") if block.is_skipped]
-    example, [tests], _ = (shlex.split(line, comments=True) for line in block.text.splitlines())
+    example, _, [tests] = (shlex.split(line, comments=True) for line in block.text.splitlines())
     output = subprocess.check_output(example, cwd=ROOT, text=True, timeout=DEADLINE_S)
     assert "(the,99)" in output
     assert f"\nstep {tests}\n" in (ROOT / ".ci" / "run").read_text()

@@ -118,7 +118,7 @@ def elsewhere(user: User, tmp_path: Path) -> Path:
     return Path(shutil.copytree(user.hadoop.conf_dir, tmp_path / "conf"))
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["yarn-session"])
 def test_unreachable_hdfs_is_reported(
     user: User, command: tuple[object, ...], elsewhere: Path
 ) -> None:
@@ -171,7 +171,7 @@ def test_missing_hdfs_home_directory_is_reported(user: User, command: tuple[obje
     assert "\nHint: this user has no home directory on HDFS" in stderr
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["yarn-session"])
 def test_exceeded_hdfs_name_quota_is_reported(hadoop: Hadoop, command: tuple[object, ...]) -> None:
     frugal = hadoop.user("frugal")
     write_program(frugal)

@@ -13,6 +13,8 @@ from doc_pages import DOCS, ROOT, matches, run_page
 from hadoop import ENDED, Hadoop, User
 from kafka_server import KafkaServer
 
+pytestmark = pytest.mark.extended
+
 FOLLOW = "flow logs -f --file .out"
 #: Follows the logs until the job has printed its three results, and then ends the command.
 FOLLOW_UNTIL_OUTPUT = f"""
@@ -43,7 +45,6 @@ def assert_latest_application_succeeds(user: User) -> None:
     assert application["finalStatus"] == "SUCCEEDED", application["diagnostics"]
 
 
-@pytest.mark.extended
 def test_yarn_tutorial_prints_its_documented_output(reader: User, tmp_path: Path) -> None:
     run_page(
         DOCS / "tutorials" / "first-job-on-yarn.md",
@@ -75,7 +76,6 @@ def broker() -> Iterator[KafkaServer]:
         yield server
 
 
-@pytest.mark.extended
 def test_model_tutorial_upgrades_the_model_and_cleans_up(
     reader: User,
     broker: KafkaServer,

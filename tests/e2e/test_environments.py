@@ -15,6 +15,8 @@ import pytest
 from deadline import DEADLINE_S
 from hadoop import ENDED, Hadoop, User
 
+pytestmark = pytest.mark.extended
+
 SIZES = ("-jm", "768", "-tm", "1024", "-s", "2")
 JOB = """
 import json, os, sys
@@ -108,7 +110,6 @@ def test_job_needs_no_python_installation_on_nodes(session: Session) -> None:
     assert [file for file in files if f"/usercache/{session.user.name}/" not in file] == []
 
 
-@pytest.mark.extended
 def test_second_yarn_application_reuses_uploaded_python_environment(session: Session) -> None:
     before = session.environments()
     assert len(before) == 3  # the environment, flowyarn's sources and skein's classes
@@ -149,7 +150,6 @@ def test_pip_requirements_are_installed_once_and_reused_by_the_next_job(session:
     assert session.environments() == after
 
 
-@pytest.mark.extended
 def test_pip_requirements_can_be_imported_in_application_mode(session: Session) -> None:
     """Both main() and the tasks can import the requirements, although no node has pip."""
     user = session.user
@@ -170,7 +170,6 @@ def test_pip_requirements_can_be_imported_in_application_mode(session: Session) 
     assert ended["finalStatus"] == "SUCCEEDED", ended["diagnostics"]
 
 
-@pytest.mark.extended
 def test_concurrent_jobs_use_different_numpy_versions(session: Session, tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pip", "download", "-q", "--only-binary", ":all:"]
     packages = tmp_path / "packages"
@@ -185,7 +184,6 @@ def test_concurrent_jobs_use_different_numpy_versions(session: Session, tmp_path
         assert computed_value(second).startswith("('2.")
 
 
-@pytest.mark.extended
 def test_pyexec_selects_interpreter_in_archive(session: Session) -> None:
     """A renamed copy of the client's environment simulates a conda-pack archive."""
     large = max(session.environments().items(), key=lambda pair: pair[1])[0]

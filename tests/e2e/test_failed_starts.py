@@ -54,6 +54,7 @@ def error_of(user: User, ran: subprocess.CompletedProcess[str]) -> str:
     return error
 
 
+@pytest.mark.extended
 def test_missing_java_on_the_node_is_reported(user: User) -> None:
     error = error_of(user, user.yarn_session(*SESSION, f"{MASTER}JAVA_HOME=/no/java"))
     assert "/no/java/bin/java: No such file or directory" in error

@@ -270,6 +270,7 @@ def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) ->
     assert sorted(lines) == sorted(expected), "each count update must appear exactly once"
 
 
+@pytest.mark.extended
 def test_job_error_shows_memory_usage_when_a_slot_exceeds_its_memory_limit(
     session: Session,
 ) -> None:
@@ -281,6 +282,7 @@ def test_job_error_shows_memory_usage_when_a_slot_exceeds_its_memory_limit(
     assert re.search(r"a slot's share .*\d+ MiB", error), error
 
 
+@pytest.mark.extended
 def test_job_error_shows_memory_usage_when_yarn_kills_a_container_over_its_limit(
     session: Session,
 ) -> None:
@@ -295,6 +297,7 @@ def test_job_error_shows_memory_usage_when_yarn_kills_a_container_over_its_limit
     wait_until(lambda: session.task_managers().keys() - {name}, "another TaskManager")
 
 
+@pytest.mark.extended
 def test_task_managers_start_on_demand_and_are_released_when_idle(session: Session) -> None:
     job = session.run(SLEEPY, 3, 600)
     runs_on(session, 3, submitted(job))

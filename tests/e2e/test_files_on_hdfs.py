@@ -18,7 +18,6 @@ from flowyarn.datastream.connectors.file_system import BucketAssigner, FileSink
 from flowyarn.io import filesystems as fs
 
 # CI samples the formats, because test_file_formats.py runs the same cases on other file systems.
-pytestmark = pytest.mark.extended(after=2, except_every=3)
 
 #: Writes a record, prints its checkpoint state, then writes more for each line on stdin.
 WRITER = """

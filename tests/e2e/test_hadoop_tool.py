@@ -26,7 +26,7 @@ from run_directory import scratch_directory
 from flowyarn.deployment.yarn.container_variables import master_variables
 
 # The check for leftovers at the end of the module needs the shared cluster.
-pytestmark = pytest.mark.usefixtures("hadoop")
+pytestmark = [pytest.mark.usefixtures("hadoop"), pytest.mark.extended]
 
 CHECKOUT = TOOL.parents[1]
 root_only = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
@@ -71,7 +71,6 @@ def shell(home: Path, line: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.extended
 def test_repeated_start_command_does_not_restart_running_daemons(home: Path) -> None:
     before = pids(home)
     second_start = run_tool("start", "--home", home)
@@ -81,7 +80,6 @@ def test_repeated_start_command_does_not_restart_running_daemons(home: Path) -> 
     assert set(before) == {"namenode", "datanode", "resourcemanager", "nodemanager0"}
 
 
-@pytest.mark.extended
 def test_start_command_restarts_only_dead_daemons(home: Path) -> None:
     before = pids(home)
     killed = before["nodemanager0"]
@@ -94,7 +92,6 @@ def test_start_command_restarts_only_dead_daemons(home: Path) -> None:
     assert after == {name: pid for name, pid in before.items() if name != "nodemanager0"}
 
 
-@pytest.mark.extended
 def test_data_and_ports_survive_a_restart(home: Path) -> None:
     ports = status(home)["ports"]
     upload = shell(home, "echo kept | hdfs dfs -put -f - /tmp/kept")
@@ -108,7 +105,6 @@ def test_data_and_ports_survive_a_restart(home: Path) -> None:
     assert shell(home, "hdfs dfs -cat /tmp/kept").stdout == "kept\n"
 
 
-@pytest.mark.extended
 def test_start_command_adds_or_removes_node_managers_to_match_nodes_option(home: Path) -> None:
     before = pids(home)
     assert run_tool("start", "--home", home, "--nodes", 2).returncode == 0
@@ -119,7 +115,6 @@ def test_start_command_adds_or_removes_node_managers_to_match_nodes_option(home:
     assert pids(home) == before
 
 
-@pytest.mark.extended
 def test_stop_command_kills_containers_of_a_dead_node_manager(home: Path, tmp_path: Path) -> None:
     hadoop = Hadoop(home / "conf", home / "bin", tmp_path, tmp_path)
     application_id = submit(hadoop.user("carol"), "exec sleep 600")
@@ -155,7 +150,6 @@ def test_stop_command_does_not_kill_unrelated_process_named_in_stale_pid_file(
         stranger.wait()
 
 
-@pytest.mark.extended(except_every=4)
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
@@ -256,7 +250,6 @@ def logs_of(user: User, application_id: str) -> str:
     return ran.stdout if ran.returncode == 0 and "LogType" in ran.stdout else ""
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("limit", "allocation"),
     [("physical", 'b"x" * (1100 << 20)'), ("virtual", "mmap.mmap(-1, 3 << 30)")],
@@ -302,7 +295,6 @@ def refused(*arguments: object, **environ: str) -> str:
     return ran.stderr
 
 
-@pytest.mark.extended
 def test_start_command_reports_that_a_port_is_in_use(home: Path, tmp_path: Path) -> None:
     port = status(home)["ports"]["namenode"]
     assert f"127.0.0.1:{port} is taken" in refused(
@@ -310,7 +302,6 @@ def test_start_command_reports_that_a_port_is_in_use(home: Path, tmp_path: Path)
     )
 
 
-@pytest.mark.extended
 def test_start_command_rejects_port_change_for_a_running_cluster(home: Path) -> None:
     error = refused("start", "--home", home, "--ports-from", free_port())
     assert "the cluster is already running with different ports" in error

@@ -19,7 +19,8 @@ from ledger import JVM, SUPERVISOR, Ledger
 from run_directory import scratch_directory
 from yarn_logs import Lines, by_file, of_flow, yarn_logs
 
-extended = pytest.mark.extended
+pytestmark = pytest.mark.extended
+
 StartCluster = Callable[..., User]
 
 SESSION = ("-n", 2, "-s", 2, "-jm", 1024, "-tm", 1024, "-nm", "test", "-d")
@@ -70,10 +71,10 @@ def start_cluster(client: Path) -> Iterator[StartCluster]:
 @pytest.mark.parametrize(
     "platform",
     [
-        pytest.param("2.10.2 --glibc=2.17", marks=extended),
+        "2.10.2 --glibc=2.17",
         "3.1.4 --glibc=2.17",
-        pytest.param("3.3.6", marks=extended),
-        pytest.param("3.4.2", marks=extended),
+        "3.3.6",
+        "3.4.2",
     ],
 )
 def test_session_per_job_cluster_recovery_and_logs(
@@ -108,7 +109,6 @@ def test_session_per_job_cluster_recovery_and_logs(
     assert not user.hadoop.clean([session, ledger.application_id])
 
 
-@extended
 @pytest.mark.parametrize("release", ["2.10.2", "3.3.6"])
 def test_application_mode_and_logs_without_aggregation(
     start_cluster: StartCluster, release: str
@@ -130,7 +130,6 @@ def test_application_mode_and_logs_without_aggregation(
     assert {"jobmanager.log", "taskmanager.log"} <= {name for _, name in expected}
 
 
-@extended
 def test_viewfs_as_default_file_system_and_indexed_logs(start_cluster: StartCluster) -> None:
     user = start_cluster("3.1.4", "--viewfs", *INDEXED_LOGS)
     hdfs = user.hadoop.default_fs
@@ -157,7 +156,6 @@ def test_viewfs_as_default_file_system_and_indexed_logs(start_cluster: StartClus
     assert not user.hadoop.clean([session])
 
 
-@extended
 def test_kerberos_in_application_mode_with_a_ticket(client: Path) -> None:
     """The containers have only the tokens that the client has requested."""
     with kerberized(client, "--kerberos") as company:
@@ -172,7 +170,6 @@ def test_kerberos_in_application_mode_with_a_ticket(client: Path) -> None:
         assert company.user("bob").flow("logs", "-yid", application_id).returncode == 1
 
 
-@extended
 def test_kerberos_with_viewfs_and_a_keytab(client: Path) -> None:
     """The JobManager requests new tokens from each HDFS in the mount table."""
     with kerberized(client, "--kerberos=rpc", "--viewfs") as company:
@@ -186,7 +183,6 @@ def test_kerberos_with_viewfs_and_a_keytab(client: Path) -> None:
         )
 
 
-@extended
 def test_replaced_application_master_leaves_the_files_of_its_successor(
     start_cluster: StartCluster,
 ) -> None:

@@ -72,6 +72,7 @@ def test_job_recovers_after_job_manager_application_master_or_yarn_app_is_killed
     assert ledger.name not in succeeded(user.flow("metrics"))
 
 
+@pytest.mark.extended
 def test_flow_apply_resumes_a_job_whose_yarn_session_was_killed(user: User) -> None:
     ledger = Ledger(user)
     jobs = {"ledger": {"program": "ledger.py", "args": ledger.arguments}}

@@ -176,6 +176,7 @@ def test_program_packaged_as_zip_file_runs_on_per_job_cluster(user: User) -> Non
     assert "('to', 2)" in lines or "(to,2)" in lines, lines
 
 
+@pytest.mark.extended
 def test_failed_job_fails_application_with_user_error(user: User) -> None:
     ran = user.flow("run", "-m", "yarn-cluster", *SIZES, "boom.py")
     assert ran.returncode == 1
@@ -185,6 +186,7 @@ def test_failed_job_fails_application_with_user_error(user: User) -> None:
     assert "ValueError: cannot bear 1" in app["diagnostics"]
 
 
+@pytest.mark.extended
 def test_stopping_detached_job_prints_savepoint_path(user: User) -> None:
     """The cluster shuts down with the job, but only after `flow stop` has received the result."""
     often = "-Dexecution.checkpointing.interval=500ms"
@@ -244,6 +246,7 @@ def test_program_without_job_creates_no_application(user: User) -> None:
     assert {app["id"] for app in user.applications()} == before
 
 
+@pytest.mark.extended
 def test_application_mode_runs_main_in_application_master(user: User) -> None:
     """Both the program and its sibling module are shipped."""
     out = user.new_url()

@@ -13,6 +13,8 @@ import pytest
 from hadoop import Hadoop, User
 from ledger import JVM, TASK_MANAGER
 
+pytestmark = pytest.mark.extended
+
 KEY = "yarn.provided.lib.dirs"
 #: Prints the directory in a NodeManager's cache from which the task runs.
 JOB = """
@@ -100,7 +102,6 @@ def test_second_user_runs_a_session_from_the_public_cache(
     assert not list(colleague.directory.glob("cache/**/*.tar.gz"))
 
 
-@pytest.mark.extended
 def test_session_starts_containers_from_its_archives_after_a_new_publication(
     hadoop: Hadoop, publisher: User, colleague: User, directory: str
 ) -> None:
@@ -132,7 +133,6 @@ def test_session_starts_containers_from_its_archives_after_a_new_publication(
     assert not listing(hadoop, f"/user/{colleague.name}/.flowyarn/envs")
 
 
-@pytest.mark.extended
 def test_directory_with_a_private_ancestor_is_cached_per_user(
     hadoop: Hadoop, publisher: User, colleague: User, directory: str
 ) -> None:

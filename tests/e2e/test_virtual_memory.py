@@ -21,6 +21,8 @@ from hadoop import Hadoop, User, wait_until
 from kafka_server import KafkaServer
 from requirements import require
 
+pytestmark = pytest.mark.extended
+
 TASK_MANAGER = "flowyarn_engine.entrypoint.yarn.task_manager"
 RATIO = 2.1
 #: The fraction of the limit that a container may use.
@@ -117,7 +119,6 @@ def sql(user: User, application_id: str, script: str) -> subprocess.CompletedPro
     return user.flow("sql", *target, "--execute", script)
 
 
-@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("slots", "rows", "task_manager_mib"),
     [(2, 50_000, 1024), (2, 3_000_000, 1024), (4, 50_000, 1408)],
@@ -145,7 +146,6 @@ def test_session_fits_with_rocksdb_parquet_and_batch_join(
         assert re.search(r"taskmanager.memory.process.size\W+1024m", configuration)
 
 
-@pytest.mark.extended
 def test_session_fits_with_exactly_once_kafka_and_rocksdb(
     hadoop: Hadoop, many_cores: list[str], tmp_path: Path
 ) -> None:
@@ -171,7 +171,6 @@ def test_session_fits_with_exactly_once_kafka_and_rocksdb(
         wait_until(lambda: len(kafka.read(sink)) == 50_000, "the records are committed")
 
 
-@pytest.mark.extended
 def test_session_rejects_the_job_that_would_exceed_its_limit(
     user: User, many_cores: list[str]
 ) -> None:
@@ -191,7 +190,6 @@ def test_session_rejects_the_job_that_would_exceed_its_limit(
         assert len(user.hadoop.attempts(application_id)) == 1
 
 
-@pytest.mark.extended
 def test_small_application_cluster_fits(user: User, many_cores: list[str]) -> None:
     (user.work / "program.py").write_text(PROGRAM)
     script = NUMBERS.format(rate=10_000, rows=50_000, url=user.new_url())

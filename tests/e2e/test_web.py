@@ -119,6 +119,7 @@ def test_tracking_url_leads_to_web_ui(session: Session, browser: Browser) -> Non
     assert [message for message in browser.complaints() if "/favicon.ico" not in message] == []
 
 
+@pytest.mark.extended
 def test_tracking_url_from_yarn_cli_leads_to_web_ui(session: Session, browser: Browser) -> None:
     report = session.user.run("yarn", "application", "-status", session.application_id).stdout
     match = re.search(r"Tracking-URL : (\S+)", report)
@@ -131,6 +132,7 @@ def test_tracking_url_from_yarn_cli_leads_to_web_ui(session: Session, browser: B
     browser.find(".tile", "TaskManagers")
 
 
+@pytest.mark.extended
 def test_web_ui_url_works_without_trailing_slash(session: Session, browser: Browser) -> None:
     browser.open(session.page.rstrip("/"))
     browser.find(".tile", "TaskManagers")

@@ -309,6 +309,7 @@ def test_yarn_properties_file_of_a_killed_session_is_reported_as_stale(hadoop: H
     assert "5" in ran.stdout.splitlines()
 
 
+@pytest.mark.extended
 def test_ctrl_c_during_session_startup_kills_application(hadoop: Hadoop) -> None:
     user = hadoop.user(machine="hasty")
     before = [app["id"] for app in user.applications()]

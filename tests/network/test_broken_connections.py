@@ -44,7 +44,7 @@ def assert_names_both_ends(message: str, first: Host, second: Host) -> None:
     assert all(host.name in message or host.address in message for host in (first, second)), message
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["producer-reset"])
 @pytest.mark.parametrize("fault", ["producer-reset", "dropped", "consumer-reset"])
 def test_job_without_checkpoints_fails_instead_of_losing_records(
     cluster: HostCluster, fault: str, time_limit: TimeLimit
@@ -57,7 +57,7 @@ def test_job_without_checkpoints_fails_instead_of_losing_records(
     assert job.output.problems_after_end() == []
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["dropped"])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_job_with_checkpoints_restarts_while_the_connection_stays_broken(
     cluster: HostCluster, fault: str, time_limit: TimeLimit
@@ -85,7 +85,7 @@ def test_idle_connection_is_probed(cluster: HostCluster, fault: str, time_limit:
     assert job.output.problems_after_end() == []
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["False"])
 @pytest.mark.parametrize("checkpoints", [False, True])
 def test_busy_consumer_and_backpressured_producer_are_not_mistaken_for_dead(
     cluster: HostCluster, checkpoints: bool

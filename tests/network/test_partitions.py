@@ -33,7 +33,7 @@ def is_named(host: Host, message: str) -> bool:
     return host.name in message or host.address in message
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["partition"])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_output_resumes_after_a_long_fault_between_task_managers(
     fault: str, time_limit: TimeLimit

@@ -25,7 +25,7 @@ class Lookup(AsyncFunction):
         return [f"{self.prefix}-{value}"] if value % 7 else []
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1-False"])
 @pytest.mark.parametrize("ordered", [False, True])
 def test_async_lookup_emits_all_results(env, collect, ordered) -> None:
     numbers = env.from_collection(list(range(40)))
@@ -34,7 +34,7 @@ def test_async_lookup_emits_all_results(env, collect, ordered) -> None:
     assert actual == sorted(f"user-{n}" for n in range(40) if n % 7)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1"])
 def test_ordered_wait_preserves_input_order(env) -> None:
     numbers = env.from_collection(list(range(1, 40)))
     stream = AsyncDataStream.ordered_wait(numbers, Lookup(), LONG, 5).set_parallelism(1)
@@ -42,7 +42,6 @@ def test_ordered_wait_preserves_input_order(env) -> None:
         assert list(results) == [f"user-{n}" for n in range(1, 40) if n % 7]
 
 
-@pytest.mark.slow(after=1)
 def test_async_function_accepts_keyed_stream(env, collect) -> None:
     keyed = env.from_collection([1, 2, 3]).key_by(lambda n: n % 2)
     assert collect(AsyncDataStream.unordered_wait(keyed, Lookup(), LONG)) == [
@@ -106,7 +105,6 @@ def test_async_open_and_close_run_on_the_event_loop_of_the_requests(env, collect
     assert [path.name for path in tmp_path.iterdir()] == ["True"]
 
 
-@pytest.mark.slow(after=1)
 def test_error_in_async_open_fails_the_job(env, collect) -> None:
     class Unreachable(Lookup):
         async def open(self, runtime_context):

@@ -20,7 +20,6 @@ def pairs(env):
     return env.from_collection(PAIRS, Types.TUPLE([Types.STRING(), Types.INT()]))
 
 
-@pytest.mark.slow(after=1)
 def test_word_count_job_writes_the_count_of_each_word_to_a_csv_file(env, tmp_path):
     (tmp_path / "in").write_text("to be\nor not to be\n", encoding="utf-8")
     lines = env.read_text_file(str(tmp_path / "in"))
@@ -31,7 +30,7 @@ def test_word_count_job_writes_the_count_of_each_word_to_a_csv_file(env, tmp_pat
     assert written == ["be 2", "not 1", "or 1", "to 2"]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1"])
 def test_aggregations_on_a_grouped_data_set_return_one_result_per_group(pairs):
     by_letter = pairs.group_by(0)
     assert sorted(by_letter.sum(1).collect()) == [("a", 4), ("b", 2), ("c", 2)]
@@ -43,7 +42,7 @@ def test_aggregations_on_a_grouped_data_set_return_one_result_per_group(pairs):
     assert sorted(both.collect()) == [("a", 4, 2), ("b", 2, 1), ("c", 2, 1)]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["1"])
 def test_aggregations_and_distinct_without_group_by_cover_the_whole_data_set(pairs):
     assert [pair[1] for pair in pairs.sum(1).collect()] == [8]
     assert pairs.aggregate("max", 1).collect()[0][1] == 3
@@ -54,7 +53,6 @@ def test_aggregations_and_distinct_without_group_by_cover_the_whole_data_set(pai
     assert pairs.reduce_group(lambda all_of_them: [sum(1 for _ in all_of_them)]).collect() == [4]
 
 
-@pytest.mark.slow(after=1)
 def test_join_pairs_records_with_equal_keys_and_cross_pairs_all_records(env, pairs):
     names = env.from_elements(("a", "x"), ("c", "y"))
     joined = pairs.join(names).where(0).equal_to(0)
@@ -66,7 +64,6 @@ def test_join_pairs_records_with_equal_keys_and_cross_pairs_all_records(env, pai
     assert pairs.cross(names).count() == 8
 
 
-@pytest.mark.slow(after=1)
 def test_read_csv_file_parses_typed_columns_after_skipping_the_header(env, tmp_path):
     (tmp_path / "in.csv").write_text("word,n\nto,1\nbe,2\nto,3\n", encoding="utf-8")
     data = env.read_csv_file(

@@ -111,7 +111,7 @@ def test_data_stream_is_inserted_into_print_table(env, parallelism, capfd) -> No
     assert lines == ["+I[1, a]", "+I[2, null]"]
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["1-csv", "2-parquet"])
 @pytest.mark.parametrize("form", ["csv", "parquet"])
 def test_rows_written_to_a_filesystem_table_are_read_back_unchanged(
     env, collect, tmp_path, form

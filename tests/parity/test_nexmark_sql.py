@@ -54,6 +54,7 @@ def events(tmp_path_factory: pytest.TempPathFactory) -> Events:
     return events
 
 
+@pytest.mark.extended(except_for=["streaming-q0"])
 @pytest.mark.parametrize("query", _QUERIES)
 @pytest.mark.parametrize("mode", _MODES)
 def test_query_results_match_duckdb(mode: str, query: str, events: Events, tmp_path: Path) -> None:
@@ -86,6 +87,7 @@ def _run_benchmark(cache: Path, *options: str) -> subprocess.CompletedProcess[st
     )
 
 
+@pytest.mark.extended
 def test_benchmark_prints_its_measurements(tmp_path: Path) -> None:
     process = _run_benchmark(tmp_path, "--only=q10")
 
@@ -110,6 +112,7 @@ def test_query_file_is_split_and_its_variables_are_resolved(events: Events, tmp_
     assert statements.select("q2", tmp_path) == "SELECT x FROM a"
 
 
+@pytest.mark.extended
 def test_benchmark_runs_and_checks_the_files_of_a_query_directory(tmp_path: Path) -> None:
     for query in ("q0", "q1"):  # the text is correct only for q0
         (tmp_path / f"{query}.sql").write_text(
@@ -127,6 +130,7 @@ def test_benchmark_runs_and_checks_the_files_of_a_query_directory(tmp_path: Path
     assert "missing rows" in process.stdout.partition("FAILED: sql-flat, q1: wrong")[2]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("subdirectory", "query", "message"),
     [

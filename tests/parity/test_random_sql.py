@@ -15,8 +15,7 @@ from tests.support.sql.trials import Trial, Wanted, judged
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.extended(except_every=3)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["proven"])
 @pytest.mark.parametrize(
     ("seed", "options"),
     [
@@ -41,7 +40,7 @@ def test_results_of_randomly_generated_queries_match_duckdb(seed: int, options: 
     assert len(problems["refused"]) < len(verdicts) / 2, problems["refused"][:1]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["GroupAggregate-order"])
 @pytest.mark.parametrize(("relation", "entry"), [(GroupAggregate, "order"), (Rank, "keys")])
 def test_random_queries_detect_a_plan_node_that_declares_wrong_ordering_or_unique_keys(
     relation: type[Relation], entry: str
@@ -49,7 +48,7 @@ def test_random_queries_detect_a_plan_node_that_declares_wrong_ordering_or_uniqu
     assert entry in detect_bug(relation, entry, queries=30)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["ttl-10"])
 @pytest.mark.parametrize(
     ("dimension", "queries"), [("ttl", 10), ("time-zones", 6), ("batch", 24), ("pushdown", 12)]
 )
@@ -73,11 +72,11 @@ def test_random_queries_of_a_dimension_detect_a_planted_bug(dimension: str, bug:
     assert planted_difference(dimension, bug)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_changed_statement_sets_keep_their_results_across_a_savepoint() -> None:
     assert [text for _, text in DIMENSIONS["upgrades"].differences(1, 12) if text] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_changed_queries_match_the_documented_result_or_are_rejected() -> None:
     assert [text for _, text in DIMENSIONS["changed-queries"].differences(1, 10) if text] == []

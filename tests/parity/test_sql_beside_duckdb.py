@@ -158,7 +158,7 @@ def test_over_window_functions_match_duckdb(
         assert [row[number] for row in actual] == [row[number] for row in expected], call
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["SELECT k, RANK()*"])
 @pytest.mark.parametrize("query", [*QUERIES, *JOINED])
 def test_batch_queries_match_duckdb(
     query: str, tables: TableEnvironment, duck: duckdb.DuckDBPyConnection
@@ -167,6 +167,7 @@ def test_batch_queries_match_duckdb(
     assert actual == sorted(duck.execute(query).fetchall(), key=repr)
 
 
+@pytest.mark.extended
 def test_joined_subqueries_match_duckdb_in_streaming_mode(duck: duckdb.DuckDBPyConnection) -> None:
     for number, query in enumerate(JOINED):
         streaming = session(EnvironmentSettings.in_streaming_mode())

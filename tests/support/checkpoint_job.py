@@ -48,6 +48,7 @@ def has_checkpoint(place: Place, job: str) -> bool:
     return any("_metadata" in place.files.names(f"{job}/{name}") for name in names)
 
 
+@pytest.mark.extended(except_for=["rocksdb"])
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 def test_job_recovers_from_checkpoint(place: Place, tmp_path: Path, backend: str) -> None:
     checkpoints, out = place.path("jobs"), tmp_path / "out"

@@ -99,6 +99,7 @@ CASES = {
 }
 
 
+@pytest.mark.extended(except_for=["*csv", "*parquet"])
 @pytest.mark.parametrize("name", CASES)
 def test_file_format_round_trips(name: str, directory_url: str) -> None:
     case = CASES[name]
@@ -106,6 +107,7 @@ def test_file_format_round_trips(name: str, directory_url: str) -> None:
     check(case, directory_url)
 
 
+@pytest.mark.extended(except_for=["*csv", "*parquet"])
 @pytest.mark.parametrize("name", CASES)
 def test_compaction_merges_files_into_one(name: str, compacted_url: str) -> None:
     write_compacted(CASES[name], compacted_url)

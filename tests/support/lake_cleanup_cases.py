@@ -114,7 +114,7 @@ def test_expiry_removes_the_directories_of_the_sink_that_it_empties(loader: Tabl
     assert left == {files[1].path.rpartition("/")[0]}
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["2"])
 @pytest.mark.parametrize("first_step", [2, 0, 1])
 def test_recovery_removes_the_files_of_a_killed_commit(
     first_step: int, loader: TableLoader

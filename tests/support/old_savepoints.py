@@ -18,8 +18,8 @@ HERE = "/proc/self/cwd"
 def releases(root: Path) -> list[Any]:
     """Return each release's directory as a test parameter. CI runs only the oldest release."""
     return [
-        pytest.param(path, id=path.name, marks=[pytest.mark.extended] if index else [])
-        for index, path in enumerate(sorted(root.glob("*")))
+        pytest.param(path, id=path.name, marks=[] if path.name == "0.1.0" else pytest.mark.extended)
+        for path in sorted(root.glob("*"))
     ]
 
 

@@ -6,6 +6,7 @@ CONTRIBUTING.md describes the suites.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Generator
 from pathlib import Path
 from typing import TypeVar
@@ -40,14 +41,42 @@ def suite_of(item: pytest.Item) -> str:
 
 def _is_marked(item: pytest.Item, name: str) -> bool:
     """Return whether a marker applies to a test, or to this case of a parametrized test."""
-    callspec = getattr(item, "callspec", None)
-    case_index = max(callspec.indices.values(), default=0) if callspec else 0
-    return any(_applies(case_index, **marker.kwargs) for marker in item.iter_markers(name))
+    return any(
+        not any(_has_name(item, pattern) for pattern in marker.kwargs.get("except_for", ()))
+        for marker in item.iter_markers(name)
+    )
 
 
-def _applies(case_index: int, after: int = 0, except_every: int | None = None) -> bool:
-    """Exempt the first `after` cases, and the cases whose index is a multiple of `except_every`."""
-    return case_index >= after and (except_every is None or case_index % except_every != 0)
+def _has_name(item: pytest.Item, pattern: str) -> bool:
+    """Return whether the ID of a parametrized case matches a pattern, in which `*` is any text."""
+    expression = ".*".join(map(re.escape, pattern.split("*")))
+    return hasattr(item, "callspec") and re.fullmatch(expression, item.callspec.id) is not None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, object, object]:
+    """Check the markers here, where a function's cases are complete even if the user names one."""
+    collected = yield
+    if isinstance(collected, list) and collected:
+        for marker in collected[0].iter_markers():
+            if marker.name in ("slow", "extended") and (problem := _problem(marker, collected)):
+                pytest.fail(f"{collected[0].originalname}: {marker.name}: {problem}", pytrace=False)
+    return collected
+
+
+def _problem(marker: pytest.Mark, cases: list[pytest.Function]) -> str | None:
+    """Describe why a marker could select other cases than its author intended, or return None."""
+    patterns = marker.kwargs.get("except_for", [])
+    if marker.args or marker.kwargs.keys() - {"except_for"} or not isinstance(patterns, list):
+        return 'the only argument is a list of case IDs, as in except_for=["hashmap-1"]'
+    for pattern in patterns:
+        if not any(_has_name(case, pattern) for case in cases):
+            return f"no case has the ID {pattern!r}; list the IDs with --collect-only"
+        # For a value without a name, pytest appends the position to the parameter's name.
+        numbered = "|".join([*cases[0].callspec.params, "<lambda>"])
+        if re.search(rf"(^|-)({numbered})\d+($|-)", pattern):
+            return f"the ID {pattern!r} depends on the case's position; name the case with id="
+    return None
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

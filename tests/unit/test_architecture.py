@@ -69,7 +69,15 @@ def test_entry_points_do_not_import_heavy_modules(code: str, forbidden: set[str]
     assert not loaded_by(code) & forbidden
 
 
-@pytest.mark.extended(except_every=4)
+@pytest.mark.extended(
+    except_for=[
+        "flowyarn.connectors.cdc.mysql.table",
+        "flowyarn.connectors.elasticsearch.table",
+        "flowyarn.connectors.iceberg.metadata_connector",
+        "flowyarn.connectors.print_blackhole",
+        "flowyarn.table.formats.changelog",
+    ]
+)
 @pytest.mark.parametrize(
     "module",
     sorted(

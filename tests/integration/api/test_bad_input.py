@@ -149,7 +149,7 @@ def test_missing_program_is_reported(run: Commands) -> None:
     assert run.flow("run", "nope.py").assert_error("Hint: ") == "error: program not found: nope.py"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     run.write("app/jobs.py", "def main(): pass\nclass Job: pass\n")
     run.flow("run", "app").assert_error("has no entry point", "contains: jobs", "Hint: ")
@@ -162,7 +162,7 @@ def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     run.flow("run", "-c", "jobs:Job", "app").assert_error("Job has no method main", "Hint: ")
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["run --paralelism 2 job.py-*"])
 @pytest.mark.parametrize(
     ("line", "parts"),
     [
@@ -182,7 +182,7 @@ def test_usage_errors_exit_with_code_2(run: Commands, line: str, parts: list[str
     run.flow(*line.split()).assert_error(*parts, code=2)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_unknown_unsupported_and_invalid_config_options_are_reported(run: Commands) -> None:
     text = "env.from_collection([1]).print()\nenv.execute()"
     done = run.job(text, "-t", "local", "-D", "taskmanager.numberOfTaskSlot=3")
@@ -197,7 +197,7 @@ def test_unknown_unsupported_and_invalid_config_options_are_reported(run: Comman
     run.job(text, "-t", "local", "-D", "parallelism.default=many").assert_error("'many'", "Hint: ")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_unreachable_job_manager_is_reported(run: Commands) -> None:
     where = f"127.0.0.1:{free_port()}"
     done = run.job("env.from_collection([1]).print()\nenv.execute()", "-m", where)
@@ -208,7 +208,7 @@ def test_unreachable_job_manager_is_reported(run: Commands) -> None:
     run.flow("list").assert_error("no cluster is specified, and none is running", "Hint: ")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_ports_in_use_are_reported(cluster: Commands, run: Commands) -> None:
     second = ("start-foreground", "-D", f"rest.port={cluster.rest_port}")
     done = run.script("jobmanager", *second)
@@ -224,7 +224,7 @@ def test_ports_in_use_are_reported(cluster: Commands, run: Commands) -> None:
     assert list((run.directory / "pids").iterdir()) == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_parallelism_exceeding_slots_is_reported(cluster: Commands) -> None:
     text = "env.from_collection([1]).rebalance().map(lambda n: n).print()\nenv.execute()"
     done = cluster.job(text, "-p", "5")
@@ -234,7 +234,7 @@ def test_parallelism_exceeding_slots_is_reported(cluster: Commands) -> None:
 # ------------------------------------------------------------------------------ the program
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_run_reports_why_a_program_exited_without_submitting_a_job(run: Commands) -> None:
     run.write("nothing.py", "x = 1\n")
     run.flow("run", "nothing.py").assert_error("never called execute()", "Hint: ")
@@ -291,8 +291,7 @@ CAPTURED = {
 }
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("case", CAPTURED)
 def test_unpicklable_function_error_names_captured_object(run: Commands, case: str) -> None:
     text, parts = CAPTURED[case]
@@ -304,7 +303,7 @@ def test_unpicklable_function_error_names_captured_object(run: Commands, case: s
     assert by_itself.out == ""
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_record_not_matching_declared_type_is_reported(run: Commands, parallelism: str) -> None:
@@ -329,8 +328,7 @@ env.execute()
 """
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
     run.write("bad.csv", "a,1\nb,2\nc,x\nd,4\n")
@@ -340,8 +338,7 @@ def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
     assert "Traceback" not in done.err
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("path", ["file.txt", "directory/"])
 def test_missing_input_path_is_reported(run: Commands, path: str) -> None:
     done = run.job(f"env.read_text_file({path!r}).print()\nenv.execute()", "-t", "local")
@@ -350,8 +347,7 @@ def test_missing_input_path_is_reported(run: Commands, path: str) -> None:
     assert "Traceback" not in done.err
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_unwritable_output_path_is_reported(run: Commands, parallelism: str) -> None:
     text = "env.from_collection([1, 2]).write_as_text('/proc/nope/out')\nenv.execute()"
@@ -426,8 +422,7 @@ def check_raised(run: Commands, place: str, *options: str) -> None:
         file.unlink()
 
 
-@pytest.mark.extended(except_every=4)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("place", PLACES)
 def test_user_function_error_is_reported_when_job_runs_in_the_client_process(
     run: Commands, place: str
@@ -435,25 +430,23 @@ def test_user_function_error_is_reported_when_job_runs_in_the_client_process(
     check_raised(run, place, "-t", "local")
 
 
-@pytest.mark.extended(except_every=4)
+@pytest.mark.extended
 @pytest.mark.parametrize("place", PLACES)
-@pytest.mark.slow
 def test_user_function_error_is_reported_when_job_runs_on_a_cluster(
     cluster: Commands, place: str
 ) -> None:
     check_raised(cluster, place, "-p", "2")
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("place", ["map", "key", "source", "sink"])
-@pytest.mark.slow
 def test_user_function_error_is_reported_when_job_runs_locally_in_parallel(
     run: Commands, place: str
 ) -> None:
     check_raised(run, place, "-t", "local", "-p", "2")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_stop_iteration_in_user_function_fails_job(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     primary = run.flow("run", "-t", "local", "job.py", "stop").assert_error("in operator Map")
@@ -466,7 +459,7 @@ def test_user_function_error_is_reported_when_program_is_started_with_python(run
     assert done.assert_error(f'job.py", line {LINE}, in boom').endswith("ValueError: boom in map")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_verbose_flag_includes_internal_frames_in_traceback(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run.flow("run", "-v", "-t", "local", "job.py", "map")
@@ -477,7 +470,7 @@ def test_verbose_flag_includes_internal_frames_in_traceback(run: Commands) -> No
 # ------------------------------------------------------------------------------------ shipping
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_same_named_modules_are_isolated_between_jobs(cluster: Commands) -> None:
     program = """
     import lib
@@ -491,7 +484,7 @@ def test_same_named_modules_are_isolated_between_jobs(cluster: Commands) -> None
         assert f"result [{10 + value}]" in done.out, done
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_unshipped_module_is_named_in_error(cluster: Commands) -> None:
     cluster.write("elsewhere/unshipped.py", "def inc(n):\n    return n + 1\n")
     text = """

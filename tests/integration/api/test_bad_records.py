@@ -89,7 +89,7 @@ def test_invalid_timestamp_is_rejected(wrong: Any) -> None:
     assert_job_fails_with(windows.reduce(lambda first, other: first), *parts)
 
 
-@pytest.mark.slow(after=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("begin", [-15, -(2**63), 2**63 - 5])
 @pytest.mark.parametrize("assigner", [TEN_MS, SESSIONS])
 def test_windows_handle_negative_and_extreme_timestamps(begin: int, assigner: Any) -> None:
@@ -101,7 +101,6 @@ def test_windows_handle_negative_and_extreme_timestamps(begin: int, assigner: An
 # --------------------------------------------------------------------------------------- keys
 
 
-@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
     for key, description in (
@@ -113,7 +112,6 @@ def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
         assert_job_fails_with(keyed(key, parallelism), *parts)
 
 
-@pytest.mark.slow(after=2)
 @pytest.mark.parametrize("parallelism", [1, 2])
 @pytest.mark.parametrize(
     "make", [lambda value: [value], lambda value: ("k", [value]), lambda value: None]

@@ -60,7 +60,7 @@ def touches(directory: Path, name: str) -> Callable[[Any], Any]:
     return touch
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1"])
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_branch_progresses_while_another_branch_blocks(parallelism: int, tmp_path: Path) -> None:
     env = environment(parallelism)
@@ -76,7 +76,6 @@ def test_branch_progresses_while_another_branch_blocks(parallelism: int, tmp_pat
     assert list(results.execute_and_collect()) == [True] * 4
 
 
-@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_branch_progresses_while_branch_of_same_source_blocks(
     parallelism: int, tmp_path: Path
@@ -105,7 +104,7 @@ class Apply(BroadcastProcessFunction):
         (self.directory / f"rule{self.subtask}").touch()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1"])
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_broadcast_input_is_processed_while_the_other_input_is_blocked(
     parallelism: int, tmp_path: Path
@@ -135,7 +134,7 @@ class FromDatabase(MapFunction):
         self.connection.close()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1"])
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_open_method_runs_on_the_same_thread_as_record_processing(parallelism: int) -> None:
     env = environment(parallelism)

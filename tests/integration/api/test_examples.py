@@ -63,14 +63,14 @@ def covers(name: str):
     return lambda function: function
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("word_count.py")
 def test_word_count_example_prints_final_counts() -> None:
     counts = collections.Counter(HELLO.lower().split())
     assert sorted(example("word_count.py")) == sorted(f"({w},{n})" for w, n in counts.items())
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_word_count_example_writes_counts_to_a_file(tmp_path: Path) -> None:
     target = tmp_path / "counts.csv"
     assert example("word_count.py", "--output", str(target)) == []
@@ -117,7 +117,7 @@ def test_stream_word_count_example_counts_words_from_a_socket() -> None:
     assert len(subtasks) == 3, "a key was emitted by two subtasks"
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["*-1"])
 @covers("environments.py")
 @pytest.mark.parametrize(("arguments", "parallelism"), [((), 1), (("--mode", "local"), 2)])
 def test_execution_environments_example_uses_the_parallelism_of_the_chosen_mode(
@@ -142,6 +142,7 @@ def test_collection_source_example_prints_its_tuples_and_rows() -> None:
     )
 
 
+@pytest.mark.extended
 @covers("connectors/kafka_source.py")
 def test_kafka_source_example_prints_highest_temperature_per_window(kafka: KafkaServer) -> None:
     hottest: dict[tuple[str, int], float] = {}
@@ -165,6 +166,7 @@ def test_redis_sink_example_stores_latest_temperature_per_sensor(
     assert written == {sensor: str(temperature) for sensor, _, temperature in SENSORS}
 
 
+@pytest.mark.extended
 @covers("connectors/elasticsearch_sink.py")
 def test_elasticsearch_sink_example_indexes_each_reading_once(elasticsearch: SearchServer) -> None:
     for _ in range(2):  # document IDs make the second run idempotent
@@ -175,6 +177,7 @@ def test_elasticsearch_sink_example_indexes_each_reading_once(elasticsearch: Sea
     }
 
 
+@pytest.mark.extended
 @covers("connectors/kafka_sink.py")
 def test_kafka_sink_example_writes_readings_above_the_threshold(kafka: KafkaServer) -> None:
     example("connectors/kafka_sink.py", "--servers", kafka.address, "--above", "30")
@@ -190,6 +193,7 @@ def test_kafka_sink_example_writes_readings_above_the_threshold(kafka: KafkaServ
     assert by_sensor == hot
 
 
+@pytest.mark.extended
 @covers("connectors/jdbc_sink.py")
 @covers("connectors/mysql_by_hand.py")
 def test_jdbc_and_custom_mysql_sink_examples_write_latest_reading_per_sensor(
@@ -205,6 +209,7 @@ def test_jdbc_and_custom_mysql_sink_examples_write_latest_reading_per_sensor(
     assert sorted(rows) == sorted((sensor, *reading) for sensor, reading in last.items())
 
 
+@pytest.mark.extended
 @covers("connectors/database_changes.py")
 def test_postgres_cdc_example_prints_totals_per_customer(
     postgresql: DatabaseServer, monkeypatch: pytest.MonkeyPatch
@@ -216,12 +221,14 @@ def test_postgres_cdc_example_prints_totals_per_customer(
     assert last == {"Ada": "20.00", "Bob": "3.00"}
 
 
+@pytest.mark.extended
 @covers("connectors/kafka_avro.py")
 def test_kafka_avro_example_prints_the_decoded_readings(kafka: KafkaServer, registry: str) -> None:
     lines = example("connectors/kafka_avro.py", "--servers", kafka.address, "--registry", registry)
     assert lines == [f"{sensor}: {temperature:.1f} C" for sensor, _, temperature in SENSORS]
 
 
+@pytest.mark.extended
 @covers("connectors/kafka_to_iceberg.py")
 def test_kafka_to_iceberg_example_prints_count_and_maximum_per_sensor(kafka: KafkaServer) -> None:
     lines = example("connectors/kafka_to_iceberg.py", "--servers", kafka.address)
@@ -234,6 +241,7 @@ def test_kafka_to_iceberg_example_prints_count_and_maximum_per_sensor(kafka: Kaf
     ]
 
 
+@pytest.mark.extended
 @covers("connectors/hybrid_source.py")
 def test_hybrid_source_example_counts_readings_from_both_sources(kafka: KafkaServer) -> None:
     lines = example("connectors/hybrid_source.py", "--servers", kafka.address, "--fill")
@@ -244,7 +252,7 @@ def test_hybrid_source_example_counts_readings_from_both_sources(kafka: KafkaSer
     assert sorted(lines) == sorted(2 * counts)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("connectors/file_sink.py")
 def test_file_sink_example_writes_one_parquet_file_per_sensor(tmp_path: Path) -> None:
     example("connectors/file_sink.py", "--output", str(tmp_path))
@@ -254,13 +262,13 @@ def test_file_sink_example_writes_one_parquet_file_per_sensor(tmp_path: Path) ->
         assert sorted(rows) == sorted(entry for entry in SENSORS if entry[0] == sensor)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("sources/sequence_source.py")
 def test_sequence_source_example_prints_square_numbers() -> None:
     assert sorted(map(int, example("sources/sequence_source.py"))) == [n * n for n in range(1, 11)]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("sources/text_source.py")
 def test_text_source_example_prints_the_lines_of_its_input_file() -> None:
     text = (EXAMPLES / "data" / "sensor.txt").read_text().splitlines()
@@ -268,7 +276,7 @@ def test_text_source_example_prints_the_lines_of_its_input_file() -> None:
     assert sorted(example("sources/text_source.py")) == sorted(expected)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("sources/csv_source.py")
 def test_csv_source_example_prints_running_maximum_per_sensor() -> None:
     lines = example("sources/csv_source.py")
@@ -281,7 +289,7 @@ def test_csv_source_example_prints_running_maximum_per_sensor() -> None:
         assert line == f"+I[{sensor}, {first[sensor]}, {highest[sensor]}]"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("sources/custom_source.py")
 def test_custom_source_example_prints_the_records_of_each_source() -> None:
     lines = [line.split("> ")[-1] for line in example("sources/custom_source.py")]
@@ -293,7 +301,7 @@ def test_custom_source_example_prints_the_records_of_each_source() -> None:
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("sources/split_source.py")
 def test_split_based_source_example_prints_the_records_of_all_splits() -> None:
     assert sorted(line.split("> ")[-1] for line in example("sources/split_source.py")) == [
@@ -302,7 +310,7 @@ def test_split_based_source_example_prints_the_records_of_all_splits() -> None:
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("transforms/basic.py")
 def test_basic_transforms_example_prints_mapped_filtered_and_projected_records() -> None:
     lines = example("transforms/basic.py")
@@ -312,7 +320,7 @@ def test_basic_transforms_example_prints_mapped_filtered_and_projected_records()
     assert tagged(lines, "projected")[0] == "(sensor_1,35.8)"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("transforms/rolling_aggregation.py")
 def test_rolling_aggregation_example_prints_running_maximum_per_sensor() -> None:
     lines = example("transforms/rolling_aggregation.py")
@@ -335,7 +343,7 @@ def test_rolling_aggregation_example_prints_running_maximum_per_sensor() -> None
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("transforms/multiple_streams.py")
 def test_multiple_streams_example_splits_connects_and_unions_streams() -> None:
     lines = example("transforms/multiple_streams.py")
@@ -350,7 +358,7 @@ def test_multiple_streams_example_splits_connects_and_unions_streams() -> None:
     assert tagged(lines, "cold") == [str(r) for r in SENSORS if r[2] < 10]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("transforms/partitioning.py")
 def test_partitioning_example_sends_records_to_the_expected_subtasks() -> None:
     by_subtask: dict[str, dict[str, list[int]]] = {}
@@ -367,13 +375,13 @@ def test_partitioning_example_sends_records_to_the_expected_subtasks() -> None:
     assert all(n in by_subtask["key_by"][homes[n % 3]] for n in everything)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("transforms/chaining.py")
 def test_operator_chaining_example_prints_the_expected_numbers() -> None:
     assert sorted(example("transforms/chaining.py")) == ["6", "8"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("transforms/batches.py")
 def test_map_batches_example_converts_temperatures_to_fahrenheit() -> None:
     lines = example("transforms/batches.py")
@@ -381,7 +389,7 @@ def test_map_batches_example_converts_temperatures_to_fahrenheit() -> None:
     assert len(lines) == len(SENSORS)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("functions.py")
 def test_functions_example_prints_results_of_plain_and_rich_functions() -> None:
     lines = example("functions.py")
@@ -402,7 +410,7 @@ def test_functions_example_prints_results_of_plain_and_rich_functions() -> None:
     assert tagged(lines, "state") == expected
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("state/temperature_alerts.py")
 def test_timer_example_emits_alerts_for_sensors_with_rising_temperature() -> None:
     # These two sensors are still rising at the end of the file. The others fall within ten seconds.
@@ -412,7 +420,7 @@ def test_timer_example_emits_alerts_for_sensors_with_rising_temperature() -> Non
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("state/broadcast_rules.py")
 def test_broadcast_state_example_prints_readings_above_the_broadcast_limits() -> None:
     def limit(sensor: str, timestamp: int) -> float:
@@ -425,8 +433,8 @@ def test_broadcast_state_example_prints_readings_above_the_broadcast_limits() ->
     )
 
 
+@pytest.mark.extended
 @covers("state/survivor.py")
-@pytest.mark.slow
 def test_recovery_example_keeps_correct_counts_after_a_process_is_killed() -> None:
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local", "-p", "2"]
     command += [str(EXAMPLES / "state" / "survivor.py"), "--last", "80"]
@@ -447,7 +455,7 @@ def test_recovery_example_keeps_correct_counts_after_a_process_is_killed() -> No
     assert "WRONG" not in output
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("state/state_as_tables.py")
 def test_state_example_bootstraps_a_savepoint_and_reads_state_back_as_a_table() -> None:
     assert example("state/state_as_tables.py") == [
@@ -456,7 +464,7 @@ def test_state_example_bootstraps_a_savepoint_and_reads_state_back_as_a_table() 
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("windows/time_windows.py")
 def test_time_windows_example_prints_maximum_per_tumbling_and_sliding_window() -> None:
     lines = example("windows/time_windows.py")
@@ -480,7 +488,7 @@ def test_time_windows_example_prints_maximum_per_tumbling_and_sliding_window() -
     assert sorted(tagged(lines, "sliding")) == sorted(map(str, windows(5_000).values()))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("windows/count_windows.py")
 def test_count_windows_example_prints_mean_per_tumbling_and_sliding_window() -> None:
     lines = example("windows/count_windows.py")
@@ -507,7 +515,7 @@ def test_late_data_example_prints_too_late_records_separately_from_window_result
     assert tagged(lines, "too late") == ["(sensor_1,4,30.0)"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("windows/sessions.py")
 def test_session_windows_example_groups_page_visits_by_user_session() -> None:
     assert sorted(example("windows/sessions.py")) == [
@@ -519,7 +527,7 @@ def test_session_windows_example_groups_page_visits_by_user_session() -> None:
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("joins/interval_join.py")
 def test_interval_join_example_matches_orders_with_payments() -> None:
     assert sorted(example("joins/interval_join.py")) == [
@@ -529,7 +537,7 @@ def test_interval_join_example_matches_orders_with_payments() -> None:
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("sql/paid_orders.sql")
 def test_sql_file_example_prints_paid_orders() -> None:
     command = [sys.executable, "-m", "flowyarn.cli.main", "sql", "--json", "-t", "local"]
@@ -549,7 +557,7 @@ def test_sql_file_example_prints_paid_orders() -> None:
     assert {row["id"] for row in rows[:-3]} == {"order_1", "order_2", "order_4"}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("sql/table_api.py")
 def test_table_api_example_prints_highest_temperature_per_window() -> None:
     hottest: dict[tuple[str, int], list[float]] = {}
@@ -569,7 +577,7 @@ def test_async_io_example_enriches_readings_with_sensor_locations() -> None:
     assert example("async_lookups.py") == expected
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @covers("cep/rising_temperatures.py")
 def test_cep_example_detects_three_rising_temperatures() -> None:
     assert example("cep/rising_temperatures.py") == ["sensor_1: 35.8 < 36.3 < 37.1 in 13 s"]

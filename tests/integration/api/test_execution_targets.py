@@ -500,6 +500,7 @@ PROGRAMS = [
 ]
 
 
+@pytest.mark.extended
 def test_decimal_context_of_main_program_applies_locally_and_on_a_cluster(everywhere: Any) -> None:
     with decimal.localcontext(prec=5):
         sevenths = everywhere.check(
@@ -508,7 +509,7 @@ def test_decimal_context_of_main_program_applies_locally_and_on_a_cluster(everyw
     assert sevenths == ["'0.14286'", "'0.28571'", "'0.42857'"]
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["split_and_select"])
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.__name__)
 def test_job_emits_the_same_records_locally_and_on_a_cluster(
     program: Callable[[Env], DataStream], everywhere: Any
@@ -516,7 +517,7 @@ def test_job_emits_the_same_records_locally_and_on_a_cluster(
     everywhere.check(program)
 
 
-@pytest.mark.extended(except_every=7)
+@pytest.mark.extended
 @pytest.mark.parametrize("program", IN_ORDER, ids=lambda program: program.__name__)
 def test_record_order_per_key_is_the_same_locally_and_on_a_cluster(
     program: Callable[[Env], DataStream], everywhere: Any

@@ -149,7 +149,7 @@ def check(make: Callable[[int], DataStream]) -> None:
     assert on_top < CALLS_PER_RECORD_MAX, (many - few).most_common(10)
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["sum-amount-csv_source"])
 @pytest.mark.parametrize("make_source", [csv_source, parquet_source])
 @pytest.mark.parametrize(
     ("kind", "field"),
@@ -171,6 +171,7 @@ def test_aggregating_columnar_data_needs_no_python_call_per_record(
     check(make)
 
 
+@pytest.mark.extended
 def test_sql_group_by_needs_no_python_call_per_record(tmp_path: Path) -> None:
     """Nearly every record has a distinct key, so pre-aggregation can combine very few of them."""
 
@@ -223,7 +224,7 @@ ROWS: dict[str, Callable[[str, int, float], Any]] = {
 }
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["sum", "max", "min_by"])
 @pytest.mark.parametrize("record", ROWS)
 def test_aggregating_rows_needs_no_python_call_per_record(record, kind) -> None:
@@ -236,7 +237,7 @@ def test_aggregating_rows_needs_no_python_call_per_record(record, kind) -> None:
     check(make)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("record", ["Row", "namedtuple"])
 def test_multiple_aggregates_on_a_composite_key_need_no_python_call_per_record(record) -> None:
     def make(rows: int) -> DataStream:
@@ -262,7 +263,7 @@ class Keyed(MapFunction, FilterFunction, FlatMapFunction):
         return [value]
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended
 @pytest.mark.parametrize("step", ["map", "filter", "flat_map"])
 @pytest.mark.parametrize("function", [Keyed(), None])
 def test_user_functions_on_keyed_streams_need_no_framework_python_call_per_record(
@@ -277,6 +278,7 @@ def test_user_functions_on_keyed_streams_need_no_framework_python_call_per_recor
     check(make)
 
 
+@pytest.mark.extended
 def test_lambda_user_functions_need_no_framework_python_call_per_record() -> None:
     def make(rows: int) -> DataStream:
         stream = records(rows, ROWS["tuple"])

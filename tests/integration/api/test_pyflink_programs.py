@@ -57,7 +57,7 @@ def values(kafka: KafkaServer, topic: str) -> list[Mapping[str, object]]:
     ]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_windows_over_kafka(run: Run, kafka: KafkaServer) -> None:
     source, sink = kafka.new_topic(), kafka.new_topic()
     views = [("ann", 1_000), ("ben", 2_000), ("ann", 59_999), ("ann", 60_000), ("ben", 58_000)]
@@ -71,7 +71,7 @@ def test_windows_over_kafka(run: Run, kafka: KafkaServer) -> None:
     ]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_kafka_tables_defined_with_ddl(run: Run, kafka: KafkaServer) -> None:
     orders, revenue = kafka.new_topic(), kafka.new_topic()
     sold = [("1", "tea", 2.5, 2, "10:00:00"), ("2", "tea", 3, 1, "10:59:59")]
@@ -90,7 +90,7 @@ def test_kafka_tables_defined_with_ddl(run: Run, kafka: KafkaServer) -> None:
     ]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_stateful_join_of_two_kafka_topics(run: Run, kafka: KafkaServer) -> None:
     topics = {name: kafka.new_topic(2) for name in ("ORDERS", "PAYMENTS", "PAID")}
     names = {1: "ann", 2: "ben", 3: "cid"}
@@ -106,7 +106,7 @@ def test_stateful_join_of_two_kafka_topics(run: Run, kafka: KafkaServer) -> None
     ]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_scalar_and_table_functions(run: Run, tmp_path: Path) -> None:
     log, words = tmp_path / "log.txt", tmp_path / "words"
     log.write_text("10.0.0.1 ERROR disk is full\n10.0.0.1 INFO all good\n10.0.0.2 ERROR no disk\n")
@@ -114,6 +114,7 @@ def test_scalar_and_table_functions(run: Run, tmp_path: Path) -> None:
     assert lines_below(words) == ["10.0.0.x,error,4,1", "10.0.0.x,error,8,2", "10.0.0.x,info,7,2"]
 
 
+@pytest.mark.extended
 def test_state_and_timers(run: Run, tmp_path: Path) -> None:
     run("open_valves.py", tmp_path / "valves")
     assert lines_below(tmp_path / "valves") == [
@@ -123,11 +124,13 @@ def test_state_and_timers(run: Run, tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.extended
 def test_broadcast_state(run: Run) -> None:
     lines = run("broadcast_rules.py")
     assert sorted(lines[-2:]) == ["('a', 50)", "('c', 70)"]
 
 
+@pytest.mark.extended(except_for=["cluster"])
 def test_side_outputs(run: Run) -> None:
     assert sorted(run("side_outputs.py")[-7:]) == [
         "alarm: b",
@@ -140,7 +143,7 @@ def test_side_outputs(run: Run) -> None:
     ]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_stream_to_table_round_trip(run: Run) -> None:
     lines = run("stream_and_table.py")
     assert [line for line in lines if line.startswith(("now", "was"))] == [
@@ -152,13 +155,13 @@ def test_stream_to_table_round_trip(run: Run) -> None:
     assert [line for line in lines if line.startswith("10:")] == ["10:00 2", "10:02 1"]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_pandas_functions(run: Run) -> None:
     lines = run("pandas_functions.py")
     assert lines[-4:] == ["city,spread,driest", "Bern,9.0,40", "Rome,0.0,60", ""]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_aggregate_function_with_two_sinks(run: Run, tmp_path: Path) -> None:
     run("grade_points.py", tmp_path)
     assert lines_below(tmp_path / "shares") == [

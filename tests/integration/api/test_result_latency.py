@@ -90,7 +90,7 @@ def behind_many(numbers: DataStream, results: Results) -> DataStream:
 GIVING = [mapped, flat_mapped, processed, processed_by_key, behind_many]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["mapped-chained"])
 @pytest.mark.parametrize(
     ("give", "parallelism"),
     [

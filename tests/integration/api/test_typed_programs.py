@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from requirements import require
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 ROOT = Path(__file__).parents[3]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"
@@ -61,7 +61,6 @@ def test_mypy_reports_only_expected_errors(tmp_path: Path) -> None:
     assert errors == expected, checked.stdout + checked.stderr
 
 
-@pytest.mark.extended
 @pytest.mark.external
 def test_pyright_reports_same_lines_as_mypy(tmp_path: Path) -> None:
     """Pyright matters because editors use it too."""

@@ -238,7 +238,7 @@ KEY_TYPES = [
 # ------------------------------------------------------------------- the tests
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "program",
     [
@@ -260,7 +260,7 @@ def test_values_of_all_types_pass_through_a_job_unchanged(everywhere: Any) -> No
     assert everywhere.check(values_there_and_back) == sorted(map(repr, VALUES))
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("keys", [FLOATS, STRINGS, INTS, TIMES[:2]], ids=lambda keys: repr(keys[1]))
 def test_keys_of_each_type_give_the_same_results_locally_and_on_a_cluster(
     keys: list[Any], everywhere: Any
@@ -287,7 +287,7 @@ def in_sevens(names: Iterable[str]) -> list[list[str]]:
     return [every[start : start + 7] for start in range(0, len(every), 7)]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("names", in_sevens(DECLARED), ids="-".join)
 def test_records_with_declared_types_are_the_same_locally_and_on_a_cluster(
     names: list[str], everywhere: Any

@@ -92,7 +92,7 @@ class Greatest(KeyedProcessFunction):
             self.greatest = value
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_fast_source_is_paused_when_it_exceeds_the_maximum_watermark_drift(
     tmp_path: Path, parallelism: int

@@ -60,7 +60,7 @@ def flow(tmp_path: Path) -> Iterator[Flow]:
     flow("cluster", "stop")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_cluster_starts_reports_status_and_stops(flow: Flow) -> None:
     assert "no cluster is running on this machine" in flow("cluster", "status", code=1)
     assert "Starting taskexecutor" in flow("cluster", "start")

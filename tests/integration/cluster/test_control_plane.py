@@ -159,7 +159,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         cluster.close()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_job_waits_for_missing_slots(cluster: Cluster) -> None:
     cluster.start_task_manager()
     job_id = cluster.run(parallelism=3, wait="SCHEDULED")
@@ -179,7 +179,7 @@ def test_task_manager_with_wrong_secret_is_rejected(cluster: Cluster) -> None:
     assert cluster.get("/taskmanagers")["taskmanagers"] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_task_manager_reregisters_with_restarted_job_manager(cluster: Cluster) -> None:
     first = cluster.processes[0]
     manager = cluster.start_task_manager()
@@ -195,7 +195,7 @@ def test_task_manager_reregisters_with_restarted_job_manager(cluster: Cluster) -
     await_condition(lambda: cluster.get("/overview")["slots-available"] == 2)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_sigterm_to_job_manager_shuts_down_the_whole_cluster_cleanly(cluster: Cluster) -> None:
     job_manager = cluster.processes[0]
     manager = cluster.start_task_manager()

@@ -252,9 +252,8 @@ def repeat_rows(count: int, size: int = 1000) -> Iterator[Any]:
         yield RecordBatch.from_rows([(number, "x" * size)] * 100)
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended
 @pytest.mark.parametrize("credit", ["64 kb", "1 mb"])
-@pytest.mark.slow
 def test_all_stream_elements_arrive_in_order_on_each_channel(planes: Planes, credit: str) -> None:
     configuration = {"network.channel.credit": credit}
     producers = [
@@ -274,7 +273,7 @@ def test_all_stream_elements_arrive_in_order_on_each_channel(planes: Planes, cre
     assert reader.gate.bytes_in > 1_000_000  # type: ignore[attr-defined]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_key_partitioned_records_are_exchanged_over_local_and_remote_channels(
     planes: Planes,
 ) -> None:
@@ -327,7 +326,7 @@ def test_key_partitioned_records_are_exchanged_over_local_and_remote_channels(
         assert values == list(range(20_000))
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_slow_consumer_does_not_block_other_channels(planes: Planes) -> None:
     """While one channel has no credit, another channel on the same connection still delivers."""
 
@@ -357,7 +356,7 @@ def test_slow_consumer_does_not_block_other_channels(planes: Planes) -> None:
         pass
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["unix"])
 def test_partition_request_waits_for_producer(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         time.sleep(0.2)
@@ -368,7 +367,7 @@ def test_partition_request_waits_for_producer(planes: Planes) -> None:
     assert len(reader.to_the_end(1)[0]) == 101
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["unix"])
 def test_killed_peer_is_detected_and_named_in_error(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         partition = partitions(plane)
@@ -390,7 +389,7 @@ def test_killed_peer_is_detected_and_named_in_error(planes: Planes) -> None:
     assert failure_of(caught.value).peer == "tm"
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["unix"])
 def test_producer_fails_when_consumer_is_killed(planes: Planes) -> None:
     def consume(plane: DataPlane) -> None:
         reader = Reader(gate(plane, ("a", 0, pb.DataAddress.FromString(address))))
@@ -421,7 +420,7 @@ def test_producer_fails_when_consumer_is_killed(planes: Planes) -> None:
     assert not partition.available()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_slot_that_cannot_run_during_the_handshake_is_awaited(
     planes: Planes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -448,6 +447,7 @@ def test_slot_that_cannot_run_during_the_handshake_is_awaited(
     assert len(Reader(input_gate).to_the_end(1)[0]) == 101
 
 
+@pytest.mark.extended(except_for=["0.5-tcp"])
 @pytest.mark.slow
 @pytest.mark.parametrize("planes", ["tcp"], indirect=True)
 @pytest.mark.parametrize("stall_s", [0.5, 1.1])  # before and after the attempt is overdue
@@ -471,7 +471,7 @@ def test_slot_that_cannot_run_while_it_connects_is_awaited(
     assert len(Reader(gate(plane, ("a", 0, address))).to_the_end(1)[0]) == 101
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix-finished"])
 @pytest.mark.parametrize("finished", [True, False], ids=["finished", "running"])
 def test_unpicklable_record_fails_with_its_type_name(planes: Planes, finished: bool) -> None:
     """A running producer raises the error. If the producer has finished, its consumer does."""
@@ -500,7 +500,7 @@ def test_unpicklable_record_fails_with_its_type_name(planes: Planes, finished: b
         wait_for(lambda: error_file.exists() and "lock" in error_file.read_text())
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_exit_of_finished_peer_is_not_an_error(planes: Planes) -> None:
     address, pid = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(3)))
     input_gate = gate(planes.here("c"), ("a", 0, address))
@@ -522,7 +522,7 @@ def test_connection_error_names_unreachable_slot(planes: Planes) -> None:
             Reader(gate(plane, ("a", 0, address))).next()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["unix"])
 def test_wrong_secret_is_rejected_before_decoding(planes: Planes) -> None:
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)))
     stranger = planes.here("stranger", secret=b"wrong" * 8)
@@ -532,7 +532,7 @@ def test_wrong_secret_is_rejected_before_decoding(planes: Planes) -> None:
     assert len(Reader(gate(friend, ("a", 0, address))).to_the_end(1)[0]) == 101
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_peer_from_another_job_is_rejected(planes: Planes) -> None:
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)))
     other = planes.here("other", job=pb.JobInformation(job_id="another job"))
@@ -540,7 +540,7 @@ def test_peer_from_another_job_is_rejected(planes: Planes) -> None:
         Reader(gate(other, ("a", 0, address))).next()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_peer_with_different_version_is_rejected_with_an_error_showing_the_versions(
     planes: Planes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -550,7 +550,7 @@ def test_peer_with_different_version_is_rejected_with_an_error_showing_the_versi
         Reader(gate(planes.here("c"), ("a", 0, address))).next()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["unix"])
 def test_unauthenticated_clients_do_not_disrupt_slot(planes: Planes) -> None:
     """The slot keeps serving peers while clients send garbage, a partial handshake or nothing."""
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(20)))
@@ -595,7 +595,7 @@ def test_unauthenticated_clients_cannot_flood_log(
     assert r"\x1b[2J\nforged" in line and line.isprintable() and len(line) < 300
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_corrupt_frame_closes_connection_with_reason(planes: Planes) -> None:
     """Invalid data from an authenticated peer fails only that peer's channels."""
 
@@ -618,7 +618,7 @@ def wait_for(look: Callable[[], Any]) -> Any:
     return look()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["unix"])
 def test_closing_the_data_plane_releases_its_file_descriptors_and_threads(
     planes: Planes, tmp_path: Path
 ) -> None:
@@ -639,7 +639,7 @@ def test_closing_the_data_plane_releases_its_file_descriptors_and_threads(
     assert len(list(tmp_path.glob("data-*.sock"))) <= 1  # the producer's socket
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["unix"])
 def test_closing_an_input_gate_unblocks_the_producer(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         emit_all(plane, repeat_rows(500), attempt="a")
@@ -653,7 +653,7 @@ def test_closing_an_input_gate_unblocks_the_producer(planes: Planes) -> None:
     assert len(Reader(gate(plane, ("b", 0, address))).to_the_end(1)[0]) == 101
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["unix"])
 def test_long_work_directory_paths_are_supported(planes: Planes, tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 120)
     deep.mkdir()

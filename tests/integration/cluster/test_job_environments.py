@@ -92,6 +92,7 @@ def computed_value(ended: tuple[int, str, str]) -> str:
     return line.removeprefix("found ")
 
 
+@pytest.mark.extended
 def test_concurrent_jobs_can_use_different_versions_of_the_same_package(flow: Flow) -> None:
     jobs = []
     for version in ("1.0", "2.0"):
@@ -125,6 +126,7 @@ def test_imported_modules_are_shipped_from_any_location(flow: Flow) -> None:
     assert computed_value(flow.run(body, imports=imports)) == "('b:1', 'late', True)"
 
 
+@pytest.mark.extended
 def test_job_can_use_python_interpreter_from_a_shipped_archive(flow: Flow) -> None:
     venv = flow.directory / "made"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
@@ -140,6 +142,7 @@ def test_job_can_use_python_interpreter_from_a_shipped_archive(flow: Flow) -> No
     assert "the job's archives do not contain the interpreter venv/bin/pypy" in err
 
 
+@pytest.mark.extended
 def test_zip_archives_are_unpacked_and_corrupt_ones_rejected(flow: Flow) -> None:
     with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
@@ -151,6 +154,7 @@ def test_zip_archives_are_unpacked_and_corrupt_ones_rejected(flow: Flow) -> None
     assert "the archive b.zip cannot be unpacked" in err
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
 def test_job_runs_on_system_python_that_has_no_packages_installed(flow: Flow) -> None:
@@ -160,6 +164,7 @@ def test_job_runs_on_system_python_that_has_no_packages_installed(flow: Flow) ->
     )
 
 
+@pytest.mark.extended
 def test_unpacked_archives_are_removed_after_the_job_ends(flow: Flow) -> None:
     with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")

@@ -111,7 +111,6 @@ def test_word_count_is_the_same_at_any_parallelism(capsys: pytest.CaptureFixture
     assert outputs[0] == outputs[1] == outputs[2]
 
 
-@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_log_messages_of_user_functions_reach_handlers_of_the_main_program(
     parallelism: int, caplog: pytest.LogCaptureFixture
@@ -203,7 +202,7 @@ def test_async_job_can_be_canceled(parallelism: int) -> None:
     assert client.get_job_status().result() is JobStatus.CANCELED
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_main_module_functions_classes_and_closures_are_shipped() -> None:
     program = """
         import sys
@@ -232,7 +231,7 @@ def test_main_module_functions_classes_and_closures_are_shipped() -> None:
         assert done.stderr == ""
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_ctrl_c_stops_job_and_leaves_no_threads(parallelism: str) -> None:
     program = """
@@ -266,7 +265,7 @@ def test_ctrl_c_before_slot_starts_stops_job(monkeypatch: pytest.MonkeyPatch) ->
         env.execute()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_child_processes_exit_when_program_is_killed() -> None:
     program = """
         import time

@@ -42,7 +42,7 @@ def test_slots_are_forked_with_the_libraries_from_a_single_threaded_zygote() -> 
     assert run(inspect) == (set(), 1)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_jobs_with_one_slot_preload_from_the_second_job_on() -> None:
     program = (
         "import sys, flowyarn.table\n"
@@ -95,7 +95,7 @@ def test_job_has_its_own_version_of_a_library(tmp_path: Path) -> None:
     assert run(version, tmp_path / "pandas.py") == "own"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_slots_import_the_library_that_is_next_to_the_program(tmp_path: Path) -> None:
     (tmp_path / "pandas.py").write_text("__version__ = 'own'")
     (tmp_path / "job.py").write_text(

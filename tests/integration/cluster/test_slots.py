@@ -131,7 +131,7 @@ def cancel(client: JobClient, entered: Path) -> float:
         return time.monotonic() - start
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["sleeps"])
 @pytest.mark.parametrize("function", [sleeps, spins, swallows_exceptions])
 def test_cancellation_interrupts_user_code(function: Callable[[int], int], entered: Path) -> None:
     env = environment(grace_s=HOUR_S)
@@ -139,7 +139,7 @@ def test_cancellation_interrupts_user_code(function: Callable[[int], int], enter
     cancel(env.execute_async(), entered)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["swallows_everything"])
 @pytest.mark.parametrize("function", [swallows_everything, keeps_the_interpreter])
 def test_cancellation_kills_uninterruptible_user_code(
     function: Callable[[int], int], entered: Path
@@ -155,7 +155,7 @@ def test_cancellation_interrupts_blocked_legacy_source(entered: Path) -> None:
     cancel(env.execute_async(), entered)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_cancellation_completes_under_backpressure(entered: Path) -> None:
     env = environment(grace_s=HOUR_S)
     numbers = env.from_collection(["x" * 1000] * 50_000).rebalance().map(lambda text: text)

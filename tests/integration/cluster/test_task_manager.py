@@ -35,7 +35,7 @@ def sleeper(cluster: Any) -> Any:
     return client
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_job_output_is_tagged_with_job_name(cluster: Any) -> None:
     env = cluster.environment()
     env.from_collection(list(range(10))).rebalance().map(lambda n: n * n).print()
@@ -56,7 +56,7 @@ def test_killing_a_slot_process_fails_the_job(cluster: Any) -> None:
         client.get_job_execution_result().result(DEADLINE_S)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_killed_task_manager_is_detected_and_its_slots_exit(cluster: Any) -> None:
     client = sleeper(cluster)
     family = cluster.family()
@@ -70,7 +70,7 @@ def test_killed_task_manager_is_detected_and_its_slots_exit(cluster: Any) -> Non
     test_job_output_is_tagged_with_job_name(cluster)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_sigterm_shuts_down_task_manager_cleanly(cluster: Any) -> None:
     client = sleeper(cluster)
     family = cluster.family()
@@ -82,7 +82,7 @@ def test_sigterm_shuts_down_task_manager_cleanly(cluster: Any) -> None:
     assert not list(cluster.directory.glob("flowyarn-[!b]*"))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_task_manager_reconnects_to_restarted_job_manager(cluster: Any) -> None:
     cluster.job_manager.terminate()
     cluster.job_manager.wait(DEADLINE_S)
@@ -95,7 +95,7 @@ def test_task_manager_reconnects_to_restarted_job_manager(cluster: Any) -> None:
     test_job_output_is_tagged_with_job_name(cluster)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_slot_exceeding_memory_limit_is_killed(start_cluster: Callable[..., Any]) -> None:
     limit = "taskmanager.memory.process.size: 400m"
     cluster = start_cluster(task_managers=1, slots=2, options=limit)
@@ -131,7 +131,7 @@ def test_memory_kill_names_the_batch_size(start_cluster: Callable[..., Any]) -> 
         env.execute("hoard")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_slot_listens_on_configured_data_port(
     start_cluster: Callable[..., Any], unused_port: Callable[[], int]
 ) -> None:

@@ -139,6 +139,7 @@ PROGRAM = """
 """
 
 
+@pytest.mark.extended(except_for=["ends"])
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ["ends", "is killed", "is killed and has forked"])
 def test_cached_fork_server_exits_when_the_main_program_ends(ending: str) -> None:

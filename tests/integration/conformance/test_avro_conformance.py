@@ -52,7 +52,7 @@ VALUES: dict[str, tuple[str, list[Any]]] = {
 }
 
 
-@pytest.mark.slow(after=10)
+@pytest.mark.slow(except_for=["binary-boolean", "binary-tinyint", "binary-smallint", "binary-int"])
 @pytest.mark.parametrize("name", VALUES)
 @pytest.mark.parametrize("encoding", ["binary", "json"])
 def test_type_is_written_and_read(like_flink: LikeFlink, name: str, encoding: str) -> None:
@@ -177,7 +177,7 @@ def file_table(directory: Path | str, columns: str, options: dict[str, str]) -> 
     )
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["default", "bzip2"])
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
@@ -216,7 +216,7 @@ def test_file_is_written(like_flink: LikeFlink, tmp_path: Path, options: dict[st
     like_flink(observe)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["snappy"])
 @pytest.mark.slow
 @pytest.mark.parametrize("codec", ["snappy", "zstandard", "deflate"])
 def test_file_of_flowyarn_is_read(like_flink: LikeFlink, tmp_path: Path, codec: str) -> None:

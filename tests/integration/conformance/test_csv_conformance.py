@@ -125,7 +125,7 @@ def _write(engine: Engine, sql_type: str, values: Sequence[Any], options: dict[s
     return _by_input(values, engine.encode("csv", f"a {sql_type}, b {sql_type}", rows, options))
 
 
-@pytest.mark.slow(after=7)
+@pytest.mark.slow(except_for=["tinyint-*", "smallint-*", "int-*", "bigint-strict"])
 @pytest.mark.parametrize("mode", _MODES)
 @pytest.mark.parametrize("case", _FIELDS)
 def test_csv_reads_field(like_flink: LikeFlink, case: str, mode: str) -> None:
@@ -164,7 +164,7 @@ _DIALECTS: Final = {
 }
 
 
-@pytest.mark.slow(after=3)
+@pytest.mark.slow(except_for=["default", "lenient", "comments"])
 @pytest.mark.parametrize("dialect", _DIALECTS)
 def test_csv_reads_line(like_flink: LikeFlink, dialect: str) -> None:
     like_flink(lambda engine: _read(engine, "a STRING, b STRING", _LINES, _DIALECTS[dialect]))
@@ -262,7 +262,7 @@ _VALUES: Final[dict[str, tuple[str, Sequence[Any], dict[str, str]]]] = {
 }
 
 
-@pytest.mark.slow(after=14)
+@pytest.mark.slow(except_for=["string-default", "string-comments", "*-quote", "string-escape"])
 @pytest.mark.parametrize("case", _VALUES)
 def test_csv_writes_field(like_flink: LikeFlink, case: str) -> None:
     like_flink(lambda engine: _write(engine, *_VALUES[case]))
@@ -318,7 +318,14 @@ _OPTIONS: Final = {
 }
 
 
-@pytest.mark.slow(after=4)
+@pytest.mark.slow(
+    except_for=[
+        "octal-delimiter",
+        "short-octal-delimiter",
+        "unicode-delimiter",
+        "control-delimiter",
+    ]
+)
 @pytest.mark.parametrize("case", _OPTIONS)
 def test_csv_validates_options(like_flink: LikeFlink, case: str) -> None:
     messages = [f"a{delimiter}b" for delimiter in ",\1|\\§"]
@@ -356,7 +363,7 @@ def _file_table(path: Path, columns: str, options: str = "") -> str:
     """
 
 
-@pytest.mark.extended(after=2)
+@pytest.mark.extended(except_for=["default", "delimiters"])
 @pytest.mark.slow
 @pytest.mark.parametrize("case", _FILE_OPTIONS)
 def test_csv_file_retains_all_types(like_flink: LikeFlink, case: str, tmp_path: Path) -> None:

@@ -113,7 +113,17 @@ CSV_FILES: dict[str, tuple[str, str, Mapping[str, str]]] = {
 }
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(
+    except_for=[
+        "java-numbers",
+        "hexadecimal",
+        "iso-timestamp",
+        "too-many",
+        "space-after-quote",
+        "escapes",
+        "null-literal-empty-number",
+    ]
+)
 @pytest.mark.parametrize("name", CSV_FILES)
 def test_csv_file(like_flink: LikeFlink, tmp_path: Path, name: str) -> None:
     columns, content, options = CSV_FILES[name]

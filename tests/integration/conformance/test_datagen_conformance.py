@@ -111,8 +111,10 @@ DIFFERENCES: dict[str, Difference] = {
 }
 
 
-@pytest.mark.extended(except_every=3)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(
+    except_for=["sequence_types", "row_limit", "parallelism", "lengths", "max_past"]
+)
+@pytest.mark.slow(except_for=["sequence_types"])
 @pytest.mark.parametrize("name", TABLES)
 def test_datagen_generates_values(like_flink: LikeFlink, name: str) -> None:
     columns, options, values = TABLES[name]
@@ -120,7 +122,6 @@ def test_datagen_generates_values(like_flink: LikeFlink, name: str) -> None:
     like_flink(lambda engine: engine.rows(*statements), DIFFERENCES.get(name))
 
 
-@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("name", COLUMNS)
 def test_datagen_validates_options(like_flink: LikeFlink, name: str) -> None:
     data_type, options = COLUMNS[name]

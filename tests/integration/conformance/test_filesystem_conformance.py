@@ -103,7 +103,27 @@ MAXWELL = (
 OGG = b'{"after":{"a":1,"b":"x"},"op_type":"I"}\n{"before":{"a":1,"b":"x"},"op_type":"D"}\n'
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(
+    except_for=[
+        "hidden_and_nested",
+        "single_file",
+        "regex_of_whole_path",
+        "statistics_invalid",
+        "metadata_of_single_file",
+        "csv_compressed",
+        "deflate_members",
+        "partition_default_name",
+        "partition_stray_file",
+        "csv_quoted_line_breaks",
+        "csv_blank_line_of_strings",
+        "csv_blank_line_of_one_number",
+        "json_line_endings",
+        "json_blank_line",
+        "json_errors_ignored",
+        "raw_invalid_utf8",
+        "raw_number",
+    ]
+)
 @cases(
     hidden_and_nested=Case(
         "csv", NAMED, numbered("a", ".b", "_c", "d/e/f", "_g/h", ".i/j", "d/_k", "l.tmp", "é x")
@@ -256,7 +276,7 @@ def test_read(like_flink: LikeFlink, tmp_path: Path, case: Case) -> None:
     like_flink(observe, case.differs)
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["debezium", "maxwell", "partitioned", "errors_ignored"])
 @cases(
     debezium=Case("debezium-json", PAIR, {"a": DEBEZIUM}),
     canal=Case("canal-json", PAIR, {"a": CANAL}),
@@ -300,7 +320,23 @@ NULL_TEXT = "CAST(NULL AS STRING)"
 OLD = {"b=x/old": b"8\n", "b=z/old": b"9\n"}
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(
+    except_for=[
+        "csv",
+        "raw_null",
+        "debezium",
+        "no_rows",
+        "partition_types",
+        "partition_default_name",
+        "overwrite",
+        "overwrite_streaming",
+        "compaction",
+        "shuffle_without_partitions",
+        "success_file_upper_case",
+        "trigger_without_policy",
+        "metastore_policy",
+    ]
+)
 @cases(
     csv=Case(
         "csv", PAIR, statement=f"INSERT INTO t VALUES (1, 'é,\"'), (2, {NULL_TEXT}), (3, 'a\nb')"
@@ -461,7 +497,7 @@ def test_write(like_flink: LikeFlink, tmp_path: Path, case: Case) -> None:
     like_flink(observe, case.differs)
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["avro", "static_timestamp"])
 @cases(
     avro=Case(
         "avro",

@@ -372,7 +372,17 @@ def spread(columns: list[Any]) -> tuple[dict[str, str], str, str, list[list[str]
     return options, stored, declared, rows
 
 
-@pytest.mark.extended(except_every=7)
+@pytest.mark.extended(
+    except_for=[
+        "*-numbers",
+        "*-overflow",
+        "pg-timestamps",
+        "pg-money",
+        "my-unsigned",
+        "my-year-is-no-date",
+        "my-zero-month",
+    ]
+)
 @cases(READS)
 def test_scan_converts_values(jdbc: Jdbc, case: list[Any]) -> None:
     options, stored, declared, rows = spread(case)
@@ -441,7 +451,9 @@ WRITES: Final[dict[str, list[Any]]] = {
 }
 
 
-@pytest.mark.extended(except_every=6)
+@pytest.mark.extended(
+    except_for=["pg-write-values", "pg-write-nan", "my-write-overflow", "pg-write-array"]
+)
 @cases(WRITES)
 def test_sink_converts_values(jdbc: Jdbc, case: list[Any]) -> None:
     options, stored, declared, rows = spread(case)
@@ -498,7 +510,7 @@ CONDITIONS: Final = (
 )
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["pg-always", "my-always"])
 @cases(on_both({"always": {}, "never": {"filter.handling.policy": "never"}}))
 def test_filters_are_evaluated_by_the_database(jdbc: Jdbc, case: dict[str, str]) -> None:
     table = people(jdbc, case)
@@ -548,13 +560,24 @@ SCAN_OPTIONS: Final[dict[str, Mapping[str, str | None]]] = {
 }
 
 
-@pytest.mark.extended(except_every=6)
+@pytest.mark.extended(
+    except_for=[
+        "pg-partitions",
+        "my-partitions",
+        "pg-more-partitions-than-values",
+        "pg-invalid-policy",
+        "pg-no-table-name",
+        "my-unknown-encoding",
+    ]
+)
 @cases(SCAN_OPTIONS)
 def test_scan_options(jdbc: Jdbc, case: dict[str, str]) -> None:
     jdbc.compare_rows(people(jdbc, case), "SELECT id FROM t WHERE id <> 3")
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(
+    except_for=["pg-schema", "pg-folded-names", "my-column-case", "my-session-variables"]
+)
 @cases(
     {
         "pg-schema": ("{schema}.{name}", "id INT", {}),
@@ -588,7 +611,7 @@ def test_names(jdbc: Jdbc, case: tuple[str, str, dict[str, str]]) -> None:
     jdbc.compare_rows(jdbc.declare(case[0].format(**names), case[1], options), "SELECT * FROM t")
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["pg-scan-table", "pg-sink-column", "my-lookup-column"])
 @cases(
     on_both(
         {
@@ -621,7 +644,7 @@ LOOKUPS: Final = on_both(
 )
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["pg-collation", "pg-condition", "my-constant"])
 @cases(LOOKUPS)
 def test_lookup_is_evaluated_by_the_database(jdbc: Jdbc, case: tuple[str, str]) -> None:
     jdbc.compare_rows(people(jdbc), lookup_query("k, id", *case, kind="LEFT"))
@@ -631,7 +654,7 @@ PARTIAL: Final = {"lookup.cache": "PARTIAL"}
 LEGACY: Final = {"lookup.cache.max-rows": "10", "lookup.cache.ttl": "1 h"}
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["pg-partial", "pg-full", "pg-legacy-without-ttl"])
 @cases(
     {
         "pg-partial": {
@@ -662,7 +685,7 @@ ODD_COUNTS: Final = f"""SELECT k, CAST(COUNT(*) AS INT)
 KEY: Final = ", PRIMARY KEY (k) NOT ENFORCED"
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["pg-deletes", "pg-duplicate-key", "my-key-in-other-case"])
 @cases(
     on_both(
         {

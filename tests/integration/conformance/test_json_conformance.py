@@ -182,7 +182,7 @@ def _write(engine: Engine, sql_type: str, values: Sequence[Any], options: dict[s
     return _by_input(values, engine.encode("json", f"v {sql_type}", rows, options))
 
 
-@pytest.mark.slow(after=4)
+@pytest.mark.slow(except_for=["tinyint-strict", "tinyint-lenient", "smallint-*"])
 @pytest.mark.parametrize("mode", _MODES)
 @pytest.mark.parametrize("case", _FIELDS)
 def test_json_reads_field(like_flink: LikeFlink, case: str, mode: str) -> None:
@@ -315,7 +315,6 @@ _VALUES: Final[dict[str, tuple[str, Sequence[Any], dict[str, str]]]] = {
 }
 
 
-@pytest.mark.slow(after=15)
 @pytest.mark.parametrize("case", _VALUES)
 def test_json_writes_field(like_flink: LikeFlink, case: str) -> None:
     like_flink(lambda engine: _write(engine, *_VALUES[case]))

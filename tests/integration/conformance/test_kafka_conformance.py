@@ -274,7 +274,15 @@ INVALID_SOURCES: Final[dict[str, tuple[str, Options]]] = {
 }
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(
+    except_for=[
+        "*-latest",
+        "start-offsets",
+        "end-timestamp",
+        "upsert-end-offsets",
+        "unused-options",
+    ]
+)
 @pytest.mark.parametrize("case", SOURCES)
 def test_source_options(like_flink: LikeFlink, kafka: KafkaServer, case: str) -> None:
     table = create(kafka, numbers_topic(kafka), *SOURCES[case])
@@ -395,7 +403,9 @@ READ_DIFFERENCES: Final = {
 }
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(
+    except_for=["metadata", "tombstone", "no-key", "upsert", "upsert-ignored-messages"]
+)
 @pytest.mark.parametrize("case", READS)
 def test_read(like_flink: LikeFlink, kafka: KafkaServer, case: str) -> None:
     columns, options, messages = READS[case]
@@ -558,7 +568,17 @@ def inserted(
     return ERROR if result == ERROR else messages_in(kafka, topic)
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(
+    except_for=[
+        "event-time",
+        "timestamp-zero",
+        "raw-key-and-value",
+        "json-key-avro-value",
+        "changelog-round-robin",
+        "semantic",
+        "upsert-metadata",
+    ]
+)
 @pytest.mark.parametrize("case", WRITES)
 def test_write(like_flink: LikeFlink, kafka: KafkaServer, case: str) -> None:
     like_flink(

@@ -62,8 +62,8 @@ def counts(name: str) -> str:
     )
 
 
-@pytest.mark.extended(except_every=3)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["join", "group_by", "top_n"])
+@pytest.mark.slow(except_for=["join"])
 @pytest.mark.parametrize("name", ROWS)
 def test_group_window_accepts_former_time_attribute(
     name: str, like_flink: LikeFlink, tmp_path: Path
@@ -71,8 +71,7 @@ def test_group_window_accepts_former_time_attribute(
     like_flink(lambda engine: engine.rows(*tables(tmp_path), counts(name)))
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["top_n"])
 @pytest.mark.parametrize("name", ["top_n", "maximum"])
 def test_group_window_drops_late_retractions(
     name: str, like_flink: LikeFlink, tmp_path: Path
@@ -92,8 +91,8 @@ def test_window_function_rejects_former_time_attribute(
     like_flink(lambda engine: engine.rows(*tables(tmp_path), query))
 
 
-@pytest.mark.extended(after=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["rows", "by_partition"])
+@pytest.mark.slow(except_for=["rows"])
 @pytest.mark.parametrize("name", FILTERED_SESSIONS)
 def test_filter_precedes_sessions_only_if_they_are_aggregated_as_a_whole(
     name: str, like_flink: LikeFlink, tmp_path: Path
@@ -101,7 +100,6 @@ def test_filter_precedes_sessions_only_if_they_are_aggregated_as_a_whole(
     like_flink(lambda engine: engine.rows(*tables(tmp_path), FILTERED_SESSIONS[name]))
 
 
-@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("join", ["RIGHT", "FULL"])
 def test_common_column_of_outer_join_has_value_of_either_input(
     join: str, like_flink: LikeFlink

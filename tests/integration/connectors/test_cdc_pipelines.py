@@ -77,7 +77,7 @@ def declared_orders(server: DatabaseServer, table: str, option: str) -> StreamTa
     return tables
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["postgresql-incremental", "mariadb-debezium"])
 @pytest.mark.parametrize(
     "options",
     [
@@ -97,6 +97,7 @@ def test_snapshot_mode_reads_table_and_leaves_no_replication_slot(
     assert is_slot_dropped(server, table)
 
 
+@pytest.mark.extended(except_for=["mariadb"])
 @pytest.mark.parametrize("server_name", ["mariadb", "mysql"])
 def test_timestamp_keys_are_compared_as_instants(
     request: pytest.FixtureRequest, server_name: str
@@ -124,6 +125,7 @@ def test_timestamp_keys_are_compared_as_instants(
     assert (deleted.get_row_kind(), deleted[0].hour) == (RowKind.DELETE, 4)
 
 
+@pytest.mark.extended(except_for=["postgresql"])
 def test_renaming_captured_table_fails_job(
     server: DatabaseServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -211,7 +213,7 @@ def test_updates_and_deletes_reach_iceberg_table(
     client.cancel().result()
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["postgresql-1"])
 @pytest.mark.parametrize(
     ("server_name", "parallelism"),
     [("postgresql", 1), ("postgresql", 2), ("postgresql", 3), ("mariadb", 2), ("mysql", 3)],

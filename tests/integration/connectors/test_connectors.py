@@ -71,7 +71,7 @@ def test_text_files_are_read_and_written(env, tmp_path):
         assert written == LINES
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1"])
 def test_csv_input_is_copied_to_csv_and_parquet_files(env, tmp_path):
     (tmp_path / "in.csv").write_text("".join(f"n{i},{i}\n" for i in range(5000)))
     csv_format = CsvReaderFormat.for_schema(CSV)
@@ -127,7 +127,7 @@ def rows_of_parquet(env, path):
     return env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "parquet")
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["1-lines_of_file"])
 @pytest.mark.slow
 @pytest.mark.parametrize("read", [lines_of_file, rows_of_csv, rows_of_parquet])
 def test_file_source_preserves_record_order(env, tmp_path, read):
@@ -232,7 +232,7 @@ def hidden(directory):
     return [path for path in directory.rglob(".*") if path.is_file() and path.stat().st_size]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["1-to_text"])
 @pytest.mark.parametrize("write", [to_text, to_part_files, to_parquet])
 def test_unbounded_stream_output_is_readable_while_job_runs(env, tmp_path, write):
     env.enable_checkpointing(200)
@@ -245,7 +245,7 @@ def test_unbounded_stream_output_is_readable_while_job_runs(env, tmp_path, write
     assert lines_in(tmp_path / "out") == ["a", "b"] and not hidden(tmp_path / "out")
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1-to_part_files"])
 @pytest.mark.parametrize("write", [to_part_files, to_parquet])
 def test_canceling_an_unbounded_job_commits_its_in_progress_files(env, tmp_path, write):
     write(watch(env, tmp_path / "in"), tmp_path / "out")

@@ -71,6 +71,7 @@ def numbers(env: StreamExecutionEnvironment, calm: Path, failed: Path) -> DataSt
     return stream.map(document, output_type=Types.PICKLED_BYTE_ARRAY())
 
 
+@pytest.mark.extended
 def test_documents_are_written_once_despite_server_and_function_failures(
     elasticsearch: SearchServer, tmp_path: Path
 ) -> None:

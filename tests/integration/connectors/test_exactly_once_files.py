@@ -145,6 +145,7 @@ def hybrid(env: StreamExecutionEnvironment, directory: Path, topic: KafkaSource)
     return env.from_source(source, times, "orders")
 
 
+@pytest.mark.extended
 def test_hybrid_file_and_kafka_source_is_exactly_once(
     kafka: KafkaServer, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

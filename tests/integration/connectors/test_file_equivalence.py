@@ -157,7 +157,7 @@ SOURCES = [text_directory, csv, parquet, numbers, own_sources, parquet_in_batch_
 IN_ORDER = [csv_summed, csv_smallest_record, parquet_largest, parquet_by_two_fields]
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["numbers"])
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.__name__)
 def test_file_sources_read_the_same_records_locally_and_on_a_cluster(
     source: Any, directory: Path, everywhere: Any
@@ -232,7 +232,7 @@ def _lines(path: Path) -> Iterator[str]:
             yield from data.decode().splitlines()
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("sink", [as_text, as_csv, as_rows, as_parquet, as_own])
 def test_file_sinks_write_the_same_records_locally_and_on_a_cluster(
     sink: Any, directory: Path, everywhere: Any, tmp_path: Path

@@ -11,8 +11,7 @@ from file_format_cases import CASES, check, write_compacted
 
 from flowyarn.io import filesystems as fs
 
-# CI runs every other case. With seven formats, each format is tested on disk or in S3.
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.extended(except_every=2)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.fixture(params=["disk", "s3"])
@@ -27,6 +26,7 @@ def compacted_url(tmp_path: Path) -> str:
     return str(tmp_path)
 
 
+@pytest.mark.extended
 def test_object_store_files_are_compacted(bucket: str) -> None:
     write_compacted(CASES["parquet"], f"{bucket}/compacted")
     check(CASES["parquet"], f"{bucket}/compacted")

@@ -27,9 +27,8 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return sorted(map(tuple, results), key=str)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("form", FORMATS)
-@pytest.mark.slow
 def test_partition_columns_are_encoded_in_directory_names(form: str, tmp_path: Path) -> None:
     tables = environment()
     tables.execute_sql(f"""
@@ -120,7 +119,7 @@ def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     assert actual == sorted(expected, key=str)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["csv"])
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_decimals_use_declared_precision_and_scale(form: str, tmp_path: Path) -> None:
@@ -191,9 +190,8 @@ def test_auto_compaction_merges_small_files(tmp_path: Path) -> None:
     assert sorted(file.read_text().split()) == ["1", "2", "3", "4", "5", "6"]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("more", ["", ", 'auto-compaction' = 'true'"])
-@pytest.mark.slow
 def test_insert_overwrite_replaces_partitions(more: str, tmp_path: Path) -> None:
     """The partitions that receive rows and a fully specified partition are replaced at job end."""
     tables = environment()
@@ -216,7 +214,7 @@ def test_insert_overwrite_replaces_partitions(more: str, tmp_path: Path) -> None
     assert rows(tables, query) == [(12,), (3,)]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_insert_overwrite_replaces_table_only_on_success(tmp_path: Path) -> None:
     def fails(number: int) -> int:
         raise ValueError("never")
@@ -248,9 +246,8 @@ def test_insert_overwrite_is_rejected_for_blackhole_and_streaming_mode(tmp_path:
             tables.execute_sql("INSERT OVERWRITE t VALUES (1)")
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("compaction", ["false", "true"])
-@pytest.mark.slow
 def test_success_file_marks_partition_as_complete(compaction: str, tmp_path: Path) -> None:
     """No data is written after the success file, even if the job fails and restarts."""
     out, failed = tmp_path / "out", tmp_path / "failed"
@@ -289,7 +286,7 @@ def test_success_file_marks_partition_as_complete(compaction: str, tmp_path: Pat
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_files_roll_by_size_or_age(tmp_path: Path) -> None:
     """Rolling also works for an unbounded stream without checkpoints."""
     for index, rule in enumerate(("file-size' = '10 b", "rollover-interval' = '100 ms")):

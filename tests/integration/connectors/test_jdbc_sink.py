@@ -57,6 +57,7 @@ def test_each_record_is_written_once(
     assert database.prepared() == []
 
 
+@pytest.mark.extended(except_for=["mariadb"])
 def test_existing_rows_are_updated_exactly_once(database: DatabaseServer) -> None:
     """The updates succeed even though the rows stay locked between checkpoints."""
     table = database.new_table("digit VARCHAR(1) PRIMARY KEY, total BIGINT")
@@ -104,7 +105,7 @@ def message(database: DatabaseServer, sink: JdbcSink) -> str:
     return str(raised.value)
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["mariadb-sink", "postgresql-exactly_once_sink"])
 @pytest.mark.parametrize("make", [JdbcSink.sink, JdbcSink.exactly_once_sink])
 def test_error_messages_identify_the_database_and_the_cause(
     database: DatabaseServer, make: Callable[..., JdbcSink]
@@ -174,7 +175,7 @@ def test_transaction_commit_is_idempotent(database: DatabaseServer) -> None:
 # ------------------------------------------------------------------------------------------ faults
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["mariadb"])
 def test_job_waits_for_unavailable_database(database: DatabaseServer, tmp_path: Path) -> None:
     table = database.new_table(KEYED)
     marker = tmp_path / "gone"
@@ -199,7 +200,7 @@ def test_job_waits_for_unavailable_database(database: DatabaseServer, tmp_path: 
     assert written(database, table) == list(range(COUNT))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_records_are_written_once_despite_killed_server_and_slots(
     database: DatabaseServer, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

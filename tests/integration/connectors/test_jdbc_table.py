@@ -82,7 +82,9 @@ def test_postgresql_catalog_uses_exact_names(postgresql: DatabaseServer) -> None
     assert rows(tables, f"SELECT * FROM server.flow.{name.upper()}") == [(1, 2)]
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(
+    except_for=["mariadb-scan-table", "mariadb-sink-column", "postgresql-sink-table"]
+)
 @pytest.mark.parametrize("missing", ["table", "column"])
 @pytest.mark.parametrize(
     "statement",
@@ -111,7 +113,7 @@ def test_scan_stops_connecting_after_the_retry_timeout(unused_port: Callable[[],
         rows(tables, "SELECT * FROM t")
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["mariadb"])
 def test_float_column_has_single_precision(database: DatabaseServer) -> None:
     name = database.new_table("id INT, f REAL")
     database.query(f"INSERT INTO {name} VALUES (1, 0.1), (2, NULL)")
@@ -122,6 +124,7 @@ def test_float_column_has_single_precision(database: DatabaseServer) -> None:
     assert rows(tables, lookup_query(columns, "id", "(1)")) == expected
 
 
+@pytest.mark.extended(except_for=["mariadb-NONE"])
 @pytest.mark.parametrize("cache", ["NONE", "FULL"])
 def test_lookup_join_sees_later_changes_of_the_table(database: DatabaseServer, cache: str) -> None:
     name = database.new_table("id INT, price DECIMAL(10, 3)")

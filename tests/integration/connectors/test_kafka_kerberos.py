@@ -112,7 +112,7 @@ def test_both_clients_use_the_ticket_cache_without_a_keytab(secured: Secured) ->
     client.close()
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["ticket cache"])
 @pytest.mark.parametrize("credentials", ["ticket cache", "cluster's keytab"])
 def test_principal_without_a_keytab_selects_the_login(
     credentials: str, secured: Secured, monkeypatch: pytest.MonkeyPatch
@@ -204,7 +204,7 @@ def test_keytab_login_outlives_its_tickets(
     assert cluster_id(secured.settings())
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["principal"])
 @pytest.mark.parametrize(
     ("changes", "message"),
     [

@@ -71,7 +71,13 @@ def builder(servers: dict[str, str], topic: str) -> KafkaSinkBuilder:
     return sink_builder
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(
+    except_for=[
+        "False-DeliveryGuarantee.EXACTLY_ONCE",
+        "False-DeliveryGuarantee.NONE",
+        "True-DeliveryGuarantee.AT_LEAST_ONCE",
+    ]
+)
 @pytest.mark.parametrize("guarantee", DeliveryGuarantee)
 @pytest.mark.parametrize("checkpoints", [False, True])
 def test_sink_writes_all_records_with_each_delivery_guarantee(
@@ -125,7 +131,7 @@ def test_sink_connects_with_tls_and_password(kafka: KafkaServer) -> None:
     assert all_numbers(read(kafka, topic, keys=False)) == list(range(COUNT))
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["DeliveryGuarantee.NONE"])
 @pytest.mark.parametrize("guarantee", [DeliveryGuarantee.NONE, DeliveryGuarantee.EXACTLY_ONCE])
 def test_sink_reports_configuration_and_broker_errors(
     kafka: KafkaServer,

@@ -63,7 +63,7 @@ def records_of(source: Any, parallelism: int = 1, take: int | None = None) -> li
         return list(results) if take is None else [next(results) for _ in range(take)]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_source_reads_each_record_once_in_partition_order(
     kafka: KafkaServer,
@@ -81,6 +81,7 @@ def test_source_reads_each_record_once_in_partition_order(
         ]
 
 
+@pytest.mark.extended
 def test_source_honors_subscription_and_starting_and_stopping_offsets(kafka: KafkaServer) -> None:
     topic = kafka.new_topic(2)
     for time_ms in (1000, 2000, 3000, 4000):
@@ -209,6 +210,7 @@ def test_source_connects_with_tls_and_password(kafka: KafkaServer) -> None:
         assert records_of(source_of(kafka, topic).set_properties(properties).build()) == ["a"]
 
 
+@pytest.mark.extended
 def test_source_reports_configuration_and_connection_errors(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
 
@@ -281,6 +283,7 @@ def test_source_is_exactly_once_when_slots_are_killed(
     assert max(kafka.committed(topic, topic, 3)) > 0
 
 
+@pytest.mark.extended
 def test_source_reports_offset_lag_and_error_metrics(
     kafka: KafkaServer, shared_cluster: StandaloneCluster
 ) -> None:
@@ -316,6 +319,7 @@ def test_source_reports_offset_lag_and_error_metrics(
     client.cancel().result()
 
 
+@pytest.mark.extended
 def test_source_resumes_after_broker_restart(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, ["a"])

@@ -87,6 +87,7 @@ def test_every_type_equals_the_servers_answer_without_row_metadata(
     check(server, connection, all_type_cases(connection))
 
 
+@pytest.mark.extended(except_for=["mariadb"])
 def test_every_character_set_equals_the_servers_answer(server: Server, connection: Any) -> None:
     cases = mysql_matrix.charset_cases(connection)
     check(server, connection, [*cases, Case("ENUM('😀', '?')", ["'😀'", "'?'"])])

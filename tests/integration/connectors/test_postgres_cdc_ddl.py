@@ -244,6 +244,7 @@ HARMLESS: dict[str, tuple[str, ...]] = {
 }
 
 
+@pytest.mark.extended(except_for=["maintenance"])
 @pytest.mark.parametrize("name", HARMLESS)
 def test_harmless_ddl_keeps_the_copy_equal(mirror: Mirror, name: str) -> None:
     setup, *transactions = HARMLESS[name]

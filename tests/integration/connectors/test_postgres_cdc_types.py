@@ -494,6 +494,7 @@ def test_sql_job_fails_for_an_unconvertible_column(sandbox: Sandbox) -> None:
         list(tables.execute_sql("SELECT * FROM t").collect())
 
 
+@pytest.mark.extended
 def test_keys_are_assigned_to_the_chunks_that_contain_them(sandbox: Sandbox) -> None:
     sandbox.connection.execute(USER_TYPES)
     for type_name, declared, strings in (

@@ -300,7 +300,7 @@ def redis_key(*parts: str) -> bytes:
     return f"totals:{':'.join(escaped)}".encode()
 
 
-@pytest.mark.extended(after=2)
+@pytest.mark.extended(except_for=["0"])
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(9))
 def test_random_changes_are_joined_and_upserted_despite_a_failure(

@@ -171,7 +171,7 @@ def test_resnapshot_after_truncate_removes_deleted_rows_and_continues(mirror: Mi
     assert mirror.history() == [*earlier, [(3, "new"), (20, "new")], [(20, "new")]]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @mirrors("postgresql-iceberg", "postgresql-delta")
 def test_new_snapshot_into_table_with_rows_requires_resnapshot_or_option(mirror: Mirror) -> None:
     mirror.copy({})
@@ -186,6 +186,7 @@ def test_new_snapshot_into_table_with_rows_requires_resnapshot_or_option(mirror:
     assert mirror.history() == [old_rows, [*old_rows, (20, "new")], [(20, "new")], []]
 
 
+@pytest.mark.extended
 @mirrors("postgresql-iceberg", pytest.param("postgresql-delta", marks=pytest.mark.extended))
 def test_resnapshot_survives_failure_savepoint_and_rescaling(
     mirror: Mirror, monkeypatch: pytest.MonkeyPatch

@@ -72,6 +72,7 @@ def test_invalid_messages_are_skipped(server: socket.socket) -> None:
     assert changes(server, SCORES, "'format' = 'changelog-csv'") == [["+I", ["e", 5]]]
 
 
+@pytest.mark.extended(except_for=["csv"])
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "data"),

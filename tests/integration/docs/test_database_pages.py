@@ -14,7 +14,7 @@ from database_server import DatabaseServer
 from doc_pages import DOCS, file_of, run_page
 from processes import await_condition
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 #: The environment variable that identifies the processes that a page started.
 MARKER = "DOC_PAGE_RUN"
@@ -95,7 +95,6 @@ def test_mysql_cdc_examples_print_their_documented_output(
     run_connector_page("connectors/mysql-cdc.md", mariadb, tmp_path, {"orders": f"orders_{suffix}"})
 
 
-@pytest.mark.extended
 def test_tutorial_mirrors_postgresql_into_iceberg(
     postgresql: DatabaseServer, tmp_path: Path, suffix: str, environ: dict[str, str]
 ) -> None:

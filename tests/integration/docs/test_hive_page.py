@@ -9,7 +9,7 @@ import pytest
 from doc_pages import DOCS, run_page
 from hive import MetastoreServer
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def test_hive_examples_print_their_documented_output(

@@ -29,6 +29,7 @@ def replacements(kafka: KafkaServer) -> dict[str, str]:
     }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["kafka", "upsert-kafka"])
 def test_connector_examples_print_their_documented_output(
     name: str, replacements: dict[str, str], tmp_path: Path
@@ -37,6 +38,7 @@ def test_connector_examples_print_their_documented_output(
     run_page(page, tmp_path, replacements=replacements, available=["kafka"])
 
 
+@pytest.mark.extended
 def test_format_examples_print_their_documented_output(
     replacements: dict[str, str], registry: str, tmp_path: Path
 ) -> None:
@@ -48,6 +50,7 @@ def test_format_examples_print_their_documented_output(
     )
 
 
+@pytest.mark.extended
 def test_exactly_once_tutorial_commits_each_window_once_and_cleans_up(
     replacements: dict[str, str], environ: dict[str, str], tmp_path: Path
 ) -> None:

@@ -29,13 +29,14 @@ def name_of(page: Path) -> str:
     return str(page.relative_to(ROOT))
 
 
+@pytest.mark.extended(except_for=["README.md"])
 @pytest.mark.slow
 @pytest.mark.parametrize("page", FIRST_PAGES, ids=name_of)
 def test_introductory_examples_print_their_documented_output(page: Path, tmp_path: Path) -> None:
     run_page(page, tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("page", GUIDES, ids=name_of)
 def test_guide_examples_print_their_documented_output(page: Path, tmp_path: Path) -> None:
     run_page(page, tmp_path)

@@ -10,7 +10,7 @@ import pytest
 from doc_pages import DOCS, blocks_of, run_page
 from services import SearchServer, Service
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def run_search_page(product: str, server: SearchServer, directory: Path, index: str) -> str:

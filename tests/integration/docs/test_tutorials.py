@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from doc_pages import DOCS, run_page
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.mark.parametrize("name", ["savepoint-upgrade", "debug-failed-record"])

@@ -132,8 +132,7 @@ def before_commit(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Callable[[],
     assert not actions
 
 
-@pytest.mark.extended(after=2)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("layout", ["plain", "by_key", "by_other_column", "evolving"])
 def test_compaction_bounds_the_files_of_an_upsert_table(
     layout: str, catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
@@ -189,7 +188,7 @@ def test_compaction_leaves_other_branches_of_a_v1_table_unchanged(catalog: Catal
     assert len(loader.load().snapshots()) == 5
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_streaming_read_skips_compactions(catalog: CatalogLoader) -> None:
     loader = new_table(catalog, **ENABLED)
     committer = IcebergCommitter(loader)
@@ -234,7 +233,7 @@ def delete_first_row(table: Table, data_path: str) -> None:
         append._Append(Operation.OVERWRITE, transaction, table.io).append_data_file(file).commit()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["delete"])
 @pytest.mark.parametrize("change", ["delete", "position_delete", "rollback", "compaction"])
 def test_compaction_is_abandoned_after_a_conflicting_commit(
     change: str, catalog: CatalogLoader, before_commit: list[Callable[[], Any]]
@@ -260,7 +259,7 @@ def test_compaction_is_abandoned_after_a_conflicting_commit(
     assert live_files(table.refresh()) == {DataFileContent.DATA: 1}
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["False"])
 @pytest.mark.parametrize("is_committed", [False, True])
 def test_next_compaction_removes_only_the_orphans_of_a_killed_one(
     is_committed: bool, catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
@@ -326,7 +325,7 @@ def rows_of(tables: TableEnvironment, statement: str) -> list[tuple[Any, ...]]:
         return sorted(map(tuple, rows))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_procedure_compacts_a_table_with_promoted_keys(catalog: CatalogLoader) -> None:
     tables = batch_tables()
     options = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
@@ -384,6 +383,7 @@ def test_compaction_maps_columns_by_field_id(catalog: CatalogLoader) -> None:
     assert table.scan().to_arrow().sort_by("id").to_pylist() == expected
 
 
+@pytest.mark.extended(except_for=["delta"])
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 def test_job_compacts_a_table_that_flowyarn_created(kind: str, tmp_path: Path) -> None:

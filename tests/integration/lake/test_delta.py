@@ -78,8 +78,8 @@ def unknown_files(path: Path) -> set[str]:
     return {str(file.relative_to(path)) for file in files if "_delta_log" not in str(file)} - added
 
 
-@pytest.mark.extended(after=3)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["0", "1", "2"])
+@pytest.mark.slow(except_for=["0"])
 @pytest.mark.parametrize("seed", range(10))
 def test_each_row_is_written_once(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -111,7 +111,7 @@ def table_of(rows: list[Row]) -> pa.Table:
     return pa.Table.from_pylist([row.as_dict() for row in rows], schema)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["0"])
 @pytest.mark.parametrize("seed", range(8))
 def test_each_row_is_read_once(seed: int, tmp_path: Path) -> None:
     """The table has deletes, added columns and several versions."""
@@ -138,7 +138,7 @@ def test_each_row_is_read_once(seed: int, tmp_path: Path) -> None:
     check_source(source.column_names(*NAMES).build(), rows, seed)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

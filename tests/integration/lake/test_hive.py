@@ -49,6 +49,7 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return sorted([tuple(row) for row in result], key=repr)
 
 
+@pytest.mark.extended
 def test_partitions_are_read_from_metastore_locations(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
@@ -249,7 +250,7 @@ def _session(metastore: MetastoreServer) -> TableEnvironment:
     return session
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["parquet"])
 @pytest.mark.parametrize("form", ["parquet", "text"])
 def test_ddl_and_inserts_are_visible_to_other_sessions(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path, form: str
@@ -349,6 +350,7 @@ def test_streaming_read_discovers_new_partitions(
             add(number + 1)
 
 
+@pytest.mark.extended
 def test_lookup_join_reads_all_partitions_or_the_latest(
     metastore: MetastoreServer, directory: Path
 ) -> None:

@@ -75,8 +75,7 @@ DIVISIONS: list[list[tuple[str, Any]]] = [
 ]
 
 
-@pytest.mark.extended(after=2)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(6))
 def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) -> None:
     rng = Random(seed)
@@ -106,9 +105,8 @@ def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) ->
     check_source(source.build(), rows, seed)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.slow
 def test_upsert_keeps_latest_row_per_key(seed: int, catalog: CatalogLoader) -> None:
     """Write an updating stream with arbitrary checkpoint boundaries while jobs are killed."""
     rng = Random(seed)
@@ -244,7 +242,7 @@ def test_timestamps_are_written_as_int64(catalog: CatalogLoader) -> None:
     assert schema.column(2).physical_type == "INT64"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_pyiceberg_import_is_thread_safe(tmp_path: Path) -> None:
     """pyiceberg has circular imports."""
     program = """
@@ -294,7 +292,7 @@ def test_format_version_3_table_is_read_only(catalog: CatalogLoader) -> None:
 # ---------------------------------------------------------------------------------------- reading
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_source_reads_snapshots_selected_by_id_timestamp_or_tag(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
@@ -344,7 +342,7 @@ def test_source_reads_snapshots_selected_by_id_timestamp_or_tag(catalog: Catalog
         check(lambda source: source.branch("none"))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_streaming_read_emits_new_commits(catalog: CatalogLoader) -> None:
     """Another thread commits to the table while the source reads it."""
     loader = new_table(catalog)
@@ -381,7 +379,7 @@ def test_streaming_read_fails_when_a_snapshot_deletes_rows(catalog: CatalogLoade
 # -------------------------------------------------------------------------------------------- SQL
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     options = {"type": "iceberg", **catalog.options}
@@ -416,7 +414,7 @@ def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None
     assert not catalog.load().namespace_exists("sales")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_updating_query_can_write_to_a_table_only_in_upsert_mode(catalog: CatalogLoader) -> None:
     """The query replaces both its own earlier results and rows from a previous query."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())

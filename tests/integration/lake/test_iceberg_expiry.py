@@ -94,7 +94,7 @@ def test_sink_expires_old_snapshots_periodically_as_it_commits(
     assert on_disk(loader.load()) == referred_to(loader.load())
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(4))
 def test_expiry_deletes_unreferenced_files(seed: int, catalog: CatalogLoader) -> None:
     """Interleave expiration with deletes, re-added files, tags, branch writes and rollbacks."""

@@ -31,6 +31,7 @@ eval("sink." + sys.argv[1])
 """
 
 
+@pytest.mark.extended(except_for=["create_committer()"])
 @pytest.mark.parametrize(
     "call",
     [

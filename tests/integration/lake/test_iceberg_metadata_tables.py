@@ -90,6 +90,7 @@ def query(tables: TableEnvironment, statement: str) -> list[Row]:
         return list(rows)
 
 
+@pytest.mark.extended
 def test_metadata_tables_agree_with_pyiceberg(catalog: CatalogLoader) -> None:
     tables = session(catalog, EnvironmentSettings.in_streaming_mode())
     inspect = catalog.load_table("sales", "orders").inspect

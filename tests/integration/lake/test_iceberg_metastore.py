@@ -74,7 +74,7 @@ def row_count(loader: TableLoader) -> int:
     return int(snapshot.summary["total-records"] or 0)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_streaming_copy_of_a_table_is_exactly_once_when_processes_are_killed(
     parallelism: int,
@@ -133,6 +133,7 @@ def test_streaming_copy_of_a_table_is_exactly_once_when_processes_are_killed(
     assert [ids(table) for table in tables] == [list(range(count))] * 2
 
 
+@pytest.mark.extended
 def test_concurrent_writers_do_not_overwrite_each_others_commits(
     catalog: CatalogLoader, database: str
 ) -> None:

@@ -163,6 +163,7 @@ def own_server() -> Iterator[Service]:
         yield server
 
 
+@pytest.mark.extended
 @pytest.mark.external
 def test_commit_is_retried_while_catalog_is_unavailable(own_server: Service) -> None:
     uri = f"http://127.0.0.1:{own_server.port}"

@@ -79,7 +79,7 @@ def table(request: pytest.FixtureRequest, tmp_path: Path) -> Table:
     return Table(request.param, tmp_path)
 
 
-@pytest.mark.extended(except_every=4)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("parallelism", "computed", "column"),
     [
@@ -150,6 +150,7 @@ def test_windows_over_a_streaming_read_are_complete_when_slot_processes_are_kill
         job.cancel().result(DEADLINE_S)
 
 
+@pytest.mark.extended(except_for=["delta"])
 def test_sql_source_derives_watermarks_from_the_earliest_event_time_in_each_file(
     table: Table,
 ) -> None:
@@ -179,6 +180,7 @@ def test_sql_source_derives_watermarks_from_the_earliest_event_time_in_each_file
         read(by_zone, ", 'watermark-column' = 'ms'")
 
 
+@pytest.mark.extended(except_for=["iceberg"])
 def test_rows_of_commits_that_exist_at_startup_are_not_late(table: Table) -> None:
     for ms in (30_000, 10_000, 20_000, 5_000):
         table.append([("a", ms)])
@@ -196,7 +198,7 @@ def test_rows_of_commits_that_exist_at_startup_are_not_late(table: Table) -> Non
         assert [row[0] for row in islice(rows, 4)] == [None] * 4
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 def test_union_and_join_of_timestamp_precisions_3_and_6_keep_event_time(table: Table) -> None:
     """Lake tables use microsecond precision, whereas most other tables use milliseconds."""
     table.append([("a", 1_000), ("b", 5_000)])
@@ -224,6 +226,7 @@ class WithWatermark(ProcessFunction):
         yield value.ms, ctx.timer_service().current_watermark()
 
 
+@pytest.mark.extended(except_for=["delta"])
 def test_datastream_source_derives_watermarks_from_the_earliest_event_time_in_each_file(
     table: Table,
 ) -> None:

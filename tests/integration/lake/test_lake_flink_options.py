@@ -74,6 +74,7 @@ def append(orders: TableLoader, *numbers: int, **more: Any) -> int:
     return table.snapshots()[-1].snapshot_id
 
 
+@pytest.mark.extended
 def test_catalog_accepts_options_from_iceberg_documentation(
     orders: TableLoader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -97,6 +98,7 @@ def test_catalog_accepts_options_from_iceberg_documentation(
     assert read_ids(session(orders, hadoop_conf_dir=str(tmp_path)), "orders") == [1]
 
 
+@pytest.mark.extended
 def test_unknown_options_are_rejected_but_table_properties_are_accepted(
     orders: TableLoader,
 ) -> None:
@@ -117,6 +119,7 @@ def test_unknown_options_are_rejected_but_table_properties_are_accepted(
     assert read_ids(tables, "timed", count=1) == [1]
 
 
+@pytest.mark.extended
 def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None:
     tables, audit = session(orders), "'branch' = 'audit'"
     with pytest.raises(FlowyarnError, match="no snapshot to create the branch 'audit' from"):
@@ -140,6 +143,7 @@ def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None
         tables.execute_sql("INSERT INTO orders /*+ OPTIONS('branch' = 'first') */ (id) VALUES (4)")
 
 
+@pytest.mark.extended
 def test_tag_and_starting_strategy_options_limit_which_snapshots_are_read(
     orders: TableLoader,
 ) -> None:
@@ -174,7 +178,7 @@ def test_file_is_read_in_multiple_splits(tmp_path: Path) -> None:
     assert all(3_000 < part.end - part.start < 5_000 for part in parts)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("properties", "hint", "files"),
     [
@@ -232,6 +236,7 @@ def test_delta_accepts_options_from_flink_connector_documentation(tmp_path: Path
     assert read_ids(tables, "t", "'mode' = 'streaming', 'startingVersion' = 'latest'", 1) == [2]
 
 
+@pytest.mark.extended
 def test_commit_is_retried_after_concurrent_commit_to_another_branch(
     orders: TableLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -43,7 +43,7 @@ def rows_of(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in rows]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("kind", "option"), [("iceberg", "merge-schema"), ("delta", "mergeSchema")]
 )
@@ -63,7 +63,7 @@ def test_merge_schema_option_adds_columns(
     assert rows_of(tables, "SELECT * FROM whole") == [(1, None, None), (2, 1.5, [3])]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "condition",
     [
@@ -103,6 +103,7 @@ FIELDS = DataTypes.ROW(
 )
 
 
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.parametrize("seed", range(3))
 def test_delta_upsert_keeps_latest_row_per_key(seed: int, tmp_path: Path) -> None:
     """Write an updating stream with arbitrary checkpoint boundaries while jobs are killed."""
@@ -166,6 +167,7 @@ def test_delta_merge_succeeds_if_another_committer_commits_the_same_files_first(
         )
 
 
+@pytest.mark.extended
 def test_results_of_an_updating_query_are_upserted_into_a_delta_table(
     tables: TableEnvironment, tmp_path: Path
 ) -> None:
@@ -199,7 +201,7 @@ def found_by_the_library(kind: str, directory: Path) -> list[tuple[Any, ...]]:
     return sorted([(row["id"], row["k"], row["day"].day) for row in rows.to_pylist()])
 
 
-@pytest.mark.extended(after=2)
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_insert_overwrite_replaces_only_partitions_that_it_writes_to_or_names(
@@ -241,6 +243,7 @@ def test_insert_overwrite_replaces_only_partitions_that_it_writes_to_or_names(
     assert found_by_the_library(kind, tmp_path) == sorted(expected)
 
 
+@pytest.mark.extended(except_for=["delta"])
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 def test_repeated_overwrite_commit_removes_no_rows(kind: str, tmp_path: Path) -> None:
     """The JobManager fails after the commit, and other jobs write before the commit is repeated."""
@@ -258,6 +261,7 @@ def test_repeated_overwrite_commit_removes_no_rows(kind: str, tmp_path: Path) ->
         assert found_by_the_library(kind, tmp_path) == left
 
 
+@pytest.mark.extended
 def test_iceberg_overwrite_is_rejected_with_streaming_upserts_or_changed_partitioning(
     tables: TableEnvironment, tmp_path: Path
 ) -> None:

@@ -232,7 +232,7 @@ def random_condition(rng: Random, depth: int) -> str:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("kind", "count"),
     [
@@ -261,6 +261,7 @@ def test_pruning_retains_every_matching_row(kind: str, count: int, tmp_path: Pat
     assert read < 0.8 * count * len(everything)
 
 
+@pytest.mark.extended(except_for=["filesystem"])
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["filesystem", "delta", "iceberg"])
 def test_pruned_files_are_not_opened(kind: str, tmp_path: Path) -> None:
@@ -283,7 +284,7 @@ def test_pruned_files_are_not_opened(kind: str, tmp_path: Path) -> None:
         assert [tuple(row) for row in rows] == [(24,)]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["filesystem-*"])
 @pytest.mark.parametrize(
     ("kind", "expected"),
     [("filesystem", [16, 17]), ("delta", range(12, 18)), ("iceberg", range(12, 18))],
@@ -295,7 +296,6 @@ def test_column_bounds_prune_files_and_row_groups(kind: str, expected: Any, tmp_
         assert connectors.pruning_summary(table) == "partitions=[1 of 5], files=[1 of 10]"
 
 
-@pytest.mark.slow(after=2)
 @pytest.mark.parametrize(
     ("column", "values", "where", "expected"),
     [
@@ -353,7 +353,7 @@ def test_streaming_scan_with_watermarks_is_not_pruned(tmp_path: Path) -> None:
     assert len(Scan(narrowed(tables, "q = 1")).ids()) == 12
 
 
-@pytest.mark.slow(after=2)
+@pytest.mark.extended(except_for=["1", "2"])
 @pytest.mark.parametrize("limit", [1, 2, 3, 5, 6, 8])
 def test_restore_with_another_filter_continues_after_the_last_row(
     limit: int, tmp_path: Path
@@ -379,7 +379,7 @@ def test_streaming_queries_share_a_pruned_source(where: str, count: int, tmp_pat
     assert len(Scan(scan.table).rows()) == count
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_iceberg_delete_files_of_pruned_partitions_are_not_read(tmp_path: Path) -> None:
     tables = declared(
         "(id INT, p STRING, n INT, PRIMARY KEY (id, p) NOT ENFORCED) PARTITIONED BY (p) WITH "
@@ -454,7 +454,7 @@ def test_partition_value_in_the_table_path_does_not_prune(tmp_path: Path) -> Non
     assert Scan(narrowed(tables, "p = 'new'")).ids() == [0]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_large_conditions_prune_an_iceberg_table(tmp_path: Path) -> None:
     tables, nested = create_table("iceberg", tmp_path), "id = 0"
     for level in range(40):

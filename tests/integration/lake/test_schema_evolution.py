@@ -238,7 +238,7 @@ def test_iceberg_random_evolution_matches_pyiceberg(seed: int, lake: Lake) -> No
     assert without_empty_lists(normalized(table.refresh().scan().to_arrow())) == expected + copies
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_iceberg_name_mapping_finds_nested_fields(lake: Lake, tmp_path: Path) -> None:
     data = pa.Table.from_pylist([{"id": 1, "items": [{"a": 1, "b": 2}], "s": {"a": "x"}}])
     parquet.write_table(data, tmp_path / "imported.parquet")
@@ -252,7 +252,7 @@ def test_iceberg_name_mapping_finds_nested_fields(lake: Lake, tmp_path: Path) ->
     assert lake.select("SELECT * FROM t") == [[1, None, None]]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_iceberg_defaults_apply_to_old_files_and_omitted_fields(lake: Lake) -> None:
     data = pa.Table.from_pylist([{"id": 1, "s": {"a": 1}}, {"id": 2, "s": None}])
     table = lake.catalog.create_table("sales.t", data.schema)
@@ -271,7 +271,7 @@ def test_iceberg_defaults_apply_to_old_files_and_omitted_fields(lake: Lake) -> N
     assert normalized(table.refresh().scan("id > 2").to_arrow()) == expected[2:]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_iceberg_stale_nested_name_is_rejected(lake: Lake) -> None:
     data = pa.Table.from_pylist([{"s": {"zip": "10115"}}])
     table = lake.catalog.create_table("sales.t", data.schema)
@@ -302,7 +302,7 @@ def test_iceberg_uuid_is_binary_or_string(transform: Any, lake: Lake) -> None:
     assert lake.select(f"SELECT * FROM strings WHERE u = '{SECOND}'") == [[str(SECOND), 3]]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_iceberg_partition_sources_may_be_nested_or_dropped(lake: Lake) -> None:
     data = pa.Table.from_pylist([{"id": 1, "old": "x", "s": {"id": 7}}])
     table = lake.catalog.create_table("sales.t", data.schema)

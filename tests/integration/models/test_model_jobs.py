@@ -21,7 +21,7 @@ from flowyarn.client.connect import connect
 from flowyarn.errors import JobFailedError
 from flowyarn.table import StreamTableEnvironment, TableResult
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 PREDICT = "ML_PREDICT(TABLE t, MODEL m, DESCRIPTOR(s))"
 PROVIDERS = pytest.mark.parametrize("provider", ["python", "openai"])
@@ -120,7 +120,6 @@ def test_output_is_exact_across_a_killed_slot_and_a_new_model_version(
     assert provider == "python" or server.requests[-1]["model"] == "v2"
 
 
-@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("provider", "options"),
     [("python", {"formula": "1 / 0"}), ("python", {"log": "/"}), ("openai", {})],
@@ -150,7 +149,6 @@ def test_failed_job_leaves_no_key_in_logs_captures_or_rest_responses(
         assert "'api-key'" in replay.stdout, replay.stderr
 
 
-@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("flags", [[], ["--allow", "127.0.0.1"]])
 def test_rehearsal_sends_requests_only_to_an_allowed_host(
     flags: list[str], server: OpenAiServer, tmp_path: Path

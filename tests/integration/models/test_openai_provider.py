@@ -25,6 +25,7 @@ def predictions(*statements: str, count: int = 1, config: str = "") -> list[Any]
     return [y for (y,) in rows(session(numbers_ddl(count), *statements), query(config))]
 
 
+@pytest.mark.extended
 def test_chat_sends_its_options_and_emits_a_row_per_choice(server: OpenAiServer) -> None:
     numbers = dict(temperature=0, top_p=0.5, max_tokens=9, presence_penalty=-1, n=2, seed=0)
     ddl = server.ddl(system_prompt="Hi", stop="a,b", response_format="json_object", **numbers)
@@ -41,6 +42,7 @@ def test_chat_sends_its_options_and_emits_a_row_per_choice(server: OpenAiServer)
     ]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mode", ["streaming", "batch"])
 def test_embeddings_drop_a_null_input(server: OpenAiServer, mode: str) -> None:
     t_env = session(
@@ -53,11 +55,13 @@ def test_embeddings_drop_a_null_input(server: OpenAiServer, mode: str) -> None:
     assert (request["path"], request["dimensions"]) == ("/v1/embeddings?version=1", 2)
 
 
+@pytest.mark.extended
 def test_ignored_dimension_fails_the_job(server: OpenAiServer) -> None:
     with pytest.raises(JobFailedError, match="(?s)model `m`.*dimension 2 instead of 3"):
         predictions(server.ddl("embeddings", dimension=3))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("config", "limit"), [("", 12), ("'max-concurrent-operations', '3'", 3)])
 def test_requests_reach_the_concurrency_limit(
     server: OpenAiServer, config: str, limit: int
@@ -71,6 +75,7 @@ def test_requests_reach_the_concurrency_limit(
     assert counts == list(range(limit, 25, limit))
 
 
+@pytest.mark.extended
 def test_unordered_results_overtake_a_slow_request(server: OpenAiServer) -> None:
     server.status = lambda text: text == "0" and server.stopped.wait(DEADLINE_S) and None
     t_env = session("CREATE VIEW t (s) AS VALUES ('0'), ('1')", server.ddl())
@@ -86,6 +91,7 @@ def test_transient_errors_are_retried(server: OpenAiServer) -> None:
     assert predictions(server.ddl()) == ["0/0"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("status", "options", "attempts"),
     [
@@ -105,6 +111,7 @@ def test_failure_shows_the_response_without_the_key(
     assert len(server.requests) == attempts
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("option", "attempts"), [("error_handling_strategy", 1), ("retry_fallback_strategy", 2)]
 )
@@ -114,6 +121,7 @@ def test_ignore_drops_only_the_failed_row(server: OpenAiServer, option: str, att
     assert len(server.requests) == 2 + attempts
 
 
+@pytest.mark.extended
 def test_timeout_names_its_option(server: OpenAiServer) -> None:
     server.status = lambda text: server.stopped.wait(DEADLINE_S) and None
     option = "table.exec.async-ml-predict.timeout"

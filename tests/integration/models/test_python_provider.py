@@ -26,8 +26,7 @@ def predictions(outputs: str, formula: str, **options: Any) -> list[tuple[Any, .
     return [row[3:] for row in rows(t_env, f"SELECT * FROM {PREDICT}")]
 
 
-@pytest.mark.slow(after=2)
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["y BIGINT-inputs-*-pandas"])
 @pytest.mark.parametrize("batch_format", ["pandas", "arrow"])
 @pytest.mark.parametrize(
     ("outputs", "formula", "last"),
@@ -47,8 +46,7 @@ def test_result_forms_become_output_columns(
     assert predictions(outputs, formula, batch_format=batch_format)[2:] == [last]
 
 
-@pytest.mark.slow(after=1)
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["y BIGINT-[1] * 7-pandas"])
 @pytest.mark.parametrize("batch_format", ["pandas", "arrow"])
 @pytest.mark.parametrize(
     ("outputs", "formula"),
@@ -82,7 +80,7 @@ def test_failing_class_is_explained(target: str, message: str) -> None:
         predictions("y INT", "1 / 0", **{"class": target})
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["streaming"])
 @pytest.mark.parametrize("mode", ["streaming", "batch"])
 def test_windows_use_predictions_that_are_computed_once(mode: str, tmp_path: Path) -> None:
     log = tmp_path / "log"

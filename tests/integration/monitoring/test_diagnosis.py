@@ -210,7 +210,7 @@ def discard(stream: DataStream) -> None:
     stream.filter(lambda record: False).print()
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("count", [0, 50])
 def test_diagnosis_reports_windows_waiting_for_idle_source(start: Any, count: int) -> None:
     env = environment()
@@ -222,6 +222,7 @@ def test_diagnosis_reports_windows_waiting_for_idle_source(start: Any, count: in
     assert finding_everywhere(start(env), sentence)["rule"] == "event-time"
 
 
+@pytest.mark.extended
 def test_diagnosis_reports_hot_key(start: Any) -> None:
     def score(click: Any) -> Any:
         # Only the hot key is slow, so that its subtask is the busiest on a loaded machine too.
@@ -236,6 +237,7 @@ def test_diagnosis_reports_hot_key(start: Any) -> None:
     assert finding_everywhere(start(env), skew)["rule"] == "bottleneck"
 
 
+@pytest.mark.extended
 def test_diagnosis_reports_slow_sink(start: Any) -> None:
     class Database(SinkFunction):
         def invoke(self, value: Any, context: Any) -> None:
@@ -248,7 +250,7 @@ def test_diagnosis_reports_slow_sink(start: Any) -> None:
     assert finding_everywhere(start(env), sentence)["rule"] == "bottleneck"
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("window", ["TUMBLE", "HOP", "SESSION"])
 def test_diagnosis_reports_query_dropping_late_rows(
     start: Any, monkeypatch: pytest.MonkeyPatch, window: str
@@ -271,6 +273,7 @@ def test_diagnosis_reports_query_dropping_late_rows(
     assert " is dropping late records: " in finding["sentence"]
 
 
+@pytest.mark.extended
 def test_slot_with_memory_limit_reports_memory_usage(start_cluster: Any) -> None:
     options = "taskmanager.memory.process.size: 1 gb\nheartbeat.interval: 100 ms"
     cluster = start_cluster(task_managers=1, slots=2, options=options)
@@ -291,6 +294,7 @@ def test_slot_with_memory_limit_reports_memory_usage(start_cluster: Any) -> None
     )
 
 
+@pytest.mark.extended
 def test_diagnosis_reports_unbounded_state_growth(
     start: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -359,6 +363,7 @@ def test_diagnosis_reports_a_job_that_keeps_failing_on_the_same_record(start: An
     assert finding["sentence"].endswith(", with the same record each time")
 
 
+@pytest.mark.extended
 def test_diagnosis_reports_no_problems_for_a_healthy_job(start: Any) -> None:
     env = environment()
     idle = IN_TIME.with_idleness(Duration.of_millis(200))

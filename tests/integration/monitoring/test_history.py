@@ -68,6 +68,7 @@ def history_server(archived: tuple[Path, str, str], tmp_path: Path) -> Iterator[
         assert server.wait(DEADLINE_S) == 0
 
 
+@pytest.mark.extended
 @pytest.mark.external
 def test_history_server_shows_archived_jobs_in_web_ui(
     archived: tuple[Path, str, str], history_server: int, capsys: pytest.CaptureFixture[str]
@@ -93,7 +94,7 @@ def test_history_server_shows_archived_jobs_in_web_ui(
         assert browser.complaints() == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_list_finds_archived_jobs_without_cluster(
     archived: tuple[Path, str, str],
     capsys: pytest.CaptureFixture[str],

@@ -74,6 +74,7 @@ def logged(lines: list[str]) -> list[int]:
     return numbers
 
 
+@pytest.mark.extended
 def test_task_logs_appear_in_the_task_manager_log_and_in_the_flow_logs_command(
     cluster: Cluster,
 ) -> None:
@@ -141,6 +142,7 @@ def test_control_characters_emitted_by_a_job_are_escaped_in_logs_and_output(
     assert line.isprintable()
 
 
+@pytest.mark.extended
 def test_flow_logs_command_in_follow_mode_prints_new_lines_until_the_cluster_stops(
     cluster: Cluster,
 ) -> None:

@@ -378,7 +378,7 @@ def job(request: pytest.FixtureRequest, cluster: Any, get: Get) -> Iterator[dict
         client.cancel().result(DEADLINE_S)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["RUNNING"])
 def test_job_responses_match_flink_schema(job: dict[str, Any], get: Get) -> None:
     wrong = {}
     for path, shape in {**JOB, **OF_STATE[job["state"]]}.items():

@@ -203,6 +203,7 @@ def test_subtask_rate_is_not_computed_from_the_previously_selected_vertex(
     assert "/s" not in str(first_row), "a rate needs two samples of the same vertex"
 
 
+@pytest.mark.extended
 def test_result_of_an_action_is_not_shown_on_another_job(
     browser: Browser, site: Site, endless: str, failed: str
 ) -> None:
@@ -224,6 +225,7 @@ def test_result_of_an_action_is_not_shown_on_another_job(
     assert "the disk is full" not in browser.text()
 
 
+@pytest.mark.extended
 def test_polling_continues_after_an_invalid_response(browser: Browser, site: Site) -> None:
     browser.open(site.url)
     browser.find(".tile", "TaskManagers")
@@ -328,7 +330,7 @@ def test_job_page_buttons_take_a_savepoint_rescale_the_job_and_stop_it(
     assert len(list(tmp_path.glob("savepoint-*"))) == 2
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["  "])
 @pytest.mark.parametrize("name", ["  ", "long " * 200, "日本語 \u202e🚀", "constructor"])
 def test_job_with_unusual_name_is_listed_and_displayed(
     browser: Browser, site: Site, name: str
@@ -346,7 +348,7 @@ def test_job_with_unusual_name_is_listed_and_displayed(
     browser.find("h1 .badge", "FINISHED")
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["jobs/%E0%A4"])
 @pytest.mark.parametrize("address", ["jobs/%E0%A4", "constructor", "%", "jobs"])
 def test_malformed_url_shows_fallback_page(browser: Browser, site: Site, address: str) -> None:
     browser.open(f"{site.url}/#/{address}")
@@ -412,7 +414,7 @@ def test_unknown_job_shows_not_found(browser: Browser, site: Site) -> None:
     )
 
 
-@pytest.mark.extended(except_every=7)
+@pytest.mark.extended(except_for=["-900", "logs-360"])
 @pytest.mark.parametrize("width", [900, 360])
 @pytest.mark.parametrize("page", ["", "jobs", "taskmanagers", "logs", "configuration"])
 def test_pages_do_not_overflow_narrow_window(

@@ -71,6 +71,7 @@ def test_command_without_arguments_lists_the_suites_of_the_readme() -> None:
     assert [name for name in names if f"`{name}`" not in readme] == []
 
 
+@pytest.mark.extended(except_for=["absent-unknown suite 'absent'"])
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -89,6 +90,7 @@ def test_usage_error_exits_with_status_2(arguments: str, message: str) -> None:
     assert message in process.stderr
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", jobs.JOBS)
 def test_regression_job_emits_results(name: str, tmp_path: Path) -> None:
     path = tmp_path / "readings.csv"

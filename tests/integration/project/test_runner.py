@@ -54,7 +54,7 @@ def kill_guardian(pid: int, number: int) -> None:
     guardian.send_signal(number)
 
 
-@pytest.mark.extended(after=2, except_every=2)
+@pytest.mark.extended(except_for=["SIGKILL-group", "Ctrl-C"])
 @pytest.mark.parametrize(
     ("send", "number"),
     [
@@ -85,7 +85,7 @@ def test_runner_stopped_by_a_signal_leaves_no_process_or_temporary_directory(
     assert not scratch.exists()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_leaked_process_fails_the_run(tmp_path: Path) -> None:
     program = """
 import sys
@@ -120,7 +120,7 @@ def test_summary_reports_failures_skips_retries_and_omitted_suites(tmp_path: Pat
     assert line.split()[1:] == ["6", "integration", str(SAMPLES.relative_to(ROOT))]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_shared_server_starts_once_and_stops_after_its_last_test(tmp_path: Path) -> None:
     exit_code, output = run(tmp_path, "--suite", "core", "--suite", "external", "-k", "test_pool")
     assert exit_code == 0, output
@@ -128,8 +128,7 @@ def test_shared_server_starts_once_and_stops_after_its_last_test(tmp_path: Path)
     assert events(tmp_path) == expected
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("options", [(), INTEGRATION.parallel_options], ids=["serial", "parallel"])
 def test_pytest_crash_fails_the_run_and_is_not_retried(
     tmp_path: Path, options: tuple[str, ...]
@@ -139,7 +138,7 @@ def test_pytest_crash_fails_the_run_and_is_not_retried(
     assert events(tmp_path) == ["attempt"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_runner_fails_when_no_tests_match_the_selection(tmp_path: Path) -> None:
     exit_code, output = run(tmp_path, "-k", "test_pool_a")
     assert exit_code == 1

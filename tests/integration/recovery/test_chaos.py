@@ -36,7 +36,7 @@ def _short_trials(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MasterTrial, "faults_s", (30.0, 40.0))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_results_are_correct_under_random_faults() -> None:
     assert Trial(1).run() == []
 

@@ -13,8 +13,7 @@ from checkpoint_job import *  # noqa: F403
 from flowyarn.errors import FlowyarnError
 from flowyarn_engine.checkpoint.files import files_of
 
-# CI runs the first case of each parametrized test, that is, one state backend.
-pytestmark = [pytest.mark.slow, pytest.mark.extended(after=1)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -48,7 +48,7 @@ def listed(job: object) -> int:
     return flow("debug", job, "--list").count("ZeroDivisionError")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_dead_letters_survive_failures_of_other_jobs_and_loss_of_job_manager_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

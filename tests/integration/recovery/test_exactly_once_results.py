@@ -54,6 +54,7 @@ def written(directory: Path) -> list[int]:
     return sorted(int(line) for path in files for line in path.read_text().split())
 
 
+@pytest.mark.extended(except_for=["files-1"])
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", [1, 2])
 @pytest.mark.parametrize("sink", ["files", "text", "client"])

@@ -209,7 +209,7 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
 # ---------------------------------------------------------------------------------- Ctrl-C
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["plain-1"])
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("options", [(), ("-sae",)], ids=["plain", "sae"])
@@ -221,7 +221,7 @@ def test_ctrl_c_stops_embedded_job(place: Place, parallelism: str, options: tupl
     assert place.results() == []
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_ctrl_c_stops_program_run_directly_with_python(place: Place, parallelism: str) -> None:
     text = f"env.set_parallelism({parallelism})\n{SLEEPS}"
@@ -233,7 +233,7 @@ def test_ctrl_c_stops_program_run_directly_with_python(place: Place, parallelism
     assert place.results() == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_job_with_shutdown_on_attached_exit_is_suspended_when_the_client_is_killed(
     cluster: Cluster,
 ) -> None:
@@ -273,8 +273,7 @@ WORK = {
 }
 
 
-@pytest.mark.extended(except_every=3)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("work", WORK)
 def test_cancellation_stops_user_code_that_never_returns(cluster: Cluster, work: str) -> None:
     body = textwrap.indent(textwrap.dedent(WORK[work]).strip(), "    ")
@@ -289,7 +288,7 @@ def test_cancellation_stops_user_code_that_never_returns(cluster: Cluster, work:
     assert re.search("^error: job [0-9a-f]{32} was cancelled$", err, re.M)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_cancellation_stops_blocked_source(cluster: Cluster) -> None:
     text = f"""
     class Blocked(SourceFunction):
@@ -307,7 +306,7 @@ def test_cancellation_stops_blocked_source(cluster: Cluster) -> None:
     assert ended(process)[0] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_cancellation_stops_backpressured_job(cluster: Cluster) -> None:
     text = f"""
     def slowly(text):
@@ -336,7 +335,7 @@ def test_job_fails_when_a_slot_process_is_killed(cluster: Cluster) -> None:
     assert len(re.findall("^error: ", err, re.M)) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_embedded_job_fails_when_a_slot_process_is_killed(place: Place) -> None:
     process = place.flow(SLEEPS, "-t", "local", "-p", "2")
     [driver] = psutil.Process(process.pid).children()
@@ -348,7 +347,7 @@ def test_embedded_job_fails_when_a_slot_process_is_killed(place: Place) -> None:
     assert place.results() == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_killing_a_task_manager_fails_the_job_without_waiting_for_the_heartbeat_timeout(
     cluster: Cluster,
 ) -> None:
@@ -365,7 +364,7 @@ def test_killing_a_task_manager_fails_the_job_without_waiting_for_the_heartbeat_
     cluster.start_task_manager()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_unresponsive_task_manager_fails_job_after_heartbeat_timeout(place: Place) -> None:
     cluster = Cluster(place.directory / "own", heartbeat_timeout="3 s")
     cluster.script("jobmanager", "start")
@@ -388,7 +387,7 @@ def test_unresponsive_task_manager_fails_job_after_heartbeat_timeout(place: Plac
     cluster.check_nothing_is_left()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_client_reports_the_lost_connection_when_the_job_manager_is_killed(place: Place) -> None:
     cluster = Cluster(place.directory / "own")
     cluster.script("jobmanager", "start")
@@ -409,7 +408,7 @@ def test_client_reports_the_lost_connection_when_the_job_manager_is_killed(place
     cluster.check_nothing_is_left()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_start_cluster_script_uses_localhost_without_masters_and_workers_files(
     place: Place,
 ) -> None:
@@ -428,7 +427,7 @@ def test_start_cluster_script_uses_localhost_without_masters_and_workers_files(
 # ---------------------------------------------------------------------- regression tests for hangs
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "text",
     [

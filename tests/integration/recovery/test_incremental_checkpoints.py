@@ -128,6 +128,7 @@ def slots_of(process: Any) -> list[psutil.Process]:
     return [member for member in family if member.ppid() != process.pid]
 
 
+@pytest.mark.extended
 def test_state_survives_slot_loss_task_manager_loss_and_rescaling(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

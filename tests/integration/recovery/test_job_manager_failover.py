@@ -67,7 +67,7 @@ def completed(client: Any) -> int:
     return latest["id"] if latest else 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_job_resumes_after_job_manager_is_killed_or_stopped(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -116,7 +116,7 @@ class HaltingSink(FileSink):
         return HaltingCommitter(None)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_batch_job_commits_results_exactly_once(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -176,7 +176,7 @@ env.execute("followed")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_run_command_stays_attached_across_a_job_manager_failover(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -203,7 +203,7 @@ def test_flow_run_command_stays_attached_across_a_job_manager_failover(
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_collect_fails_when_in_flight_results_are_lost_in_failover(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -247,6 +247,7 @@ def zookeeper() -> Iterator[Service]:
         yield service
 
 
+@pytest.mark.extended
 @pytest.mark.external
 def test_two_clusters_cannot_share_storage_directory(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
@@ -272,6 +273,7 @@ def test_two_clusters_cannot_share_storage_directory(
     assert second.job_manager.poll() is None
 
 
+@pytest.mark.extended
 @pytest.mark.external
 def test_standby_job_manager_takes_over(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path

@@ -69,6 +69,7 @@ def test_killing_flow_run_prints_a_command_that_resumes_the_job_from_its_checkpo
     assert sorted(committed) == [*range(1, NUMBERS + 1)]
 
 
+@pytest.mark.extended
 def test_task_manager_that_wakes_from_suspension_does_not_overwrite_newer_jdbc_rows(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

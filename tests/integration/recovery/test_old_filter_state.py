@@ -240,14 +240,14 @@ def stored(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
     return json.loads(Path("expected.json").read_text())
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_identities_equal_those_of_the_release(stored: Any) -> None:
     (digests, outputs), (old_digests, old_outputs) = identities(), stored["identities"]
     assert digests == old_digests
     assert set(old_outputs) <= set(outputs)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_restored_queries_keep_all_state_and_complete_the_stored_output(stored: Any) -> None:
     add_input(range(CUT, ROWS))
     savepoint = str(Path("savepoint").resolve())
@@ -258,7 +258,7 @@ def test_restored_queries_keep_all_state_and_complete_the_stored_output(stored: 
     assert results() == stored["results"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_stored_row_with_deferred_error_fails_until_an_upgrade_replaces_its_filter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

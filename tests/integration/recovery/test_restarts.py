@@ -38,7 +38,7 @@ def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     return [member for member in family if member.ppid() != process.pid]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_job_recovers_when_a_coordinator_process_a_slot_or_a_task_manager_is_killed(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -117,7 +117,7 @@ class Tally(MapFunction, CheckpointedFunction):
         (self.directory / self.name).write_text(f"{self.count} {self.sum}")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_only_failed_pipeline_region_restarts(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -150,7 +150,7 @@ def test_only_failed_pipeline_region_restarts(
     assert [sum(column) for column in zip(*tallies, strict=True)] == [30_000, 30_000 * 29_999 // 2]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["1"])
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_embedded_job_restarts_up_to_attempt_limit(parallelism: int, tmp_path: Path) -> None:
     tries = tmp_path / "tries"
@@ -221,7 +221,7 @@ env.execute()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_run_reports_restart_cause(tmp_path: Path) -> None:
     (tmp_path / "job.py").write_text(PROGRAM)
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local"]
@@ -236,7 +236,7 @@ def test_flow_run_reports_restart_cause(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_program_run_with_python_reports_restart_cause(tmp_path: Path) -> None:
     once = "env.set_restart_strategy(RestartStrategies.fixed_delay_restart(1, 10))\nenv.execute()"
     program = "from flowyarn.common import RestartStrategies" + PROGRAM
@@ -275,7 +275,7 @@ env.execute()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_exception_in_the_snapshot_state_method_is_printed_each_time_it_fails_the_job(
     tmp_path: Path,
 ) -> None:

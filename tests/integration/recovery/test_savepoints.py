@@ -143,7 +143,7 @@ class Job:
         assert not [path for path in self.out.rglob(".*") if path.is_file()]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["0"])
 @pytest.mark.parametrize("compacted", [0, pytest.param(3, marks=pytest.mark.slow)])
 def test_job_restores_with_new_operator_and_different_parallelism(
     shared_cluster: StandaloneCluster, tmp_path: Path, compacted: int
@@ -164,7 +164,7 @@ def test_job_restores_with_new_operator_and_different_parallelism(
     job.check()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_files_awaiting_compaction_are_restored_from_savepoint(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -241,9 +241,8 @@ def test_collected_results_are_exactly_once_across_rescaling(
         assert sorted([*received, *results]) == list(range(1, 9_001))
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("source", [NumberSequenceSource, EndlessNumbers])
-@pytest.mark.slow
 def test_job_without_checkpoint_interval_is_restored_and_rescaled(
     shared_cluster: StandaloneCluster, tmp_path: Path, source: type[NumberSequenceSource]
 ) -> None:
@@ -278,7 +277,7 @@ def test_job_without_checkpoint_interval_is_restored_and_rescaled(
     job.check()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_cli_triggers_inspects_and_disposes_savepoints(
     shared_cluster: StandaloneCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -79,6 +79,7 @@ class Job:
         assert lines == sorted(f"{key} {NUMBERS // KEYS}" for key in range(KEYS))
 
 
+@pytest.mark.extended
 def test_reactive_mode_uses_all_available_slots(
     start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -67,7 +67,7 @@ def _savepoint(directory: Path) -> SavepointReader:
     return SavepointReader.read(str(stop_with_savepoint(client, str(directory / "savepoints"))))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_sql_state_has_named_columns(tmp_path: Path) -> None:
     savepoint = _savepoint(tmp_path)
 

@@ -350,7 +350,7 @@ def stop_with_savepoint(tmp_path: Path, **options: str) -> tuple[Path, Path]:
     return checkpoints, savepoint
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["None-*-hashmap"])
 @pytest.mark.usefixtures("open_umask")
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize("configured, expected", [(None, {0o700, 0o600}), ("750", {0o750, 0o640})])

@@ -156,7 +156,7 @@ def test_sockets_and_secret_are_accessible_only_to_owner(cluster: Cluster) -> No
     assert stat.S_IMODE(secret.stat().st_mode) == 0o600
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("tail", ["", "%0a", "%0d%0a", "/", "//", "%00", ";", "%2e", "?a=%0a"])
 def test_other_user_cannot_submit_cancel_or_shut_down(cluster: Cluster, tail: str) -> None:
     before = cluster.get("/jobs")
@@ -217,7 +217,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["port"])
 @pytest.mark.parametrize("kind", ["port", "socket"])
 def test_client_connecting_through_a_tunnel_can_only_view_the_job_overview(
     cluster: Cluster, kind: str

@@ -42,7 +42,7 @@ while not job.get_job_status().result().is_terminal_state():
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("command", [("sql", "-f"), ("run", "-t", "local")])
 def test_second_job_failure_is_shown_while_the_first_runs(
     command: tuple[str, ...], tmp_path: Path

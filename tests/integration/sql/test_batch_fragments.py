@@ -120,7 +120,7 @@ ORDERED = [
 ]
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["1--1"])
 @pytest.mark.slow
 @pytest.mark.parametrize(("parallelism", "threshold"), [(1, -1), (2, -1), (2, 1 << 20)])
 def test_results_match_sqlite(tmp_path: Path, parallelism: int, threshold: int) -> None:
@@ -311,7 +311,7 @@ def test_records_have_timestamps_after_a_fragment(tmp_path: Path) -> None:
         assert sorted(timestamps) == [9_999, 19_999]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_interval_join_compares_only_close_rows(tmp_path: Path) -> None:
     tables = session(tmp_path, 1)
     tables.execute_sql(

@@ -102,8 +102,7 @@ CASES = [
 ]
 
 
-@pytest.mark.extended(except_every=4)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["inner-division-False"])
 @pytest.mark.parametrize(("name", "term", "batch"), CASES)
 def test_term_does_not_fail_for_rows_without_match(
     name: str, term: str, batch: bool, tmp_path: Path
@@ -112,8 +111,7 @@ def test_term_does_not_fail_for_rows_without_match(
     assert ids_of(tables, QUERIES[name].format(TERMS[term])) == list(range(1, COUNT, 3))
 
 
-@pytest.mark.extended(except_every=4)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["inner-division-False"])
 @pytest.mark.parametrize(("name", "term", "batch"), CASES)
 def test_term_fails_for_row_with_match(name: str, term: str, batch: bool, tmp_path: Path) -> None:
     tables = environment(tmp_path, [i for i in range(COUNT) if i % 3 or i == 150], batch=batch)

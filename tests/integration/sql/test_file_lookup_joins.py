@@ -45,8 +45,7 @@ def rows(tables: StreamTableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in result]
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("kind", "form", "parallelism"),
     [
@@ -105,7 +104,7 @@ def test_file_lookup_join_matches_a_nested_loop_after_a_failure(
     assert Counter(rows(tables, "SELECT * FROM sink")) == expected
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["csv", "orc"])
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "json", "parquet", "orc", "avro"])
 def test_file_lookup_join_reads_some_columns_of_a_partitioned_table(
@@ -121,7 +120,7 @@ def test_file_lookup_join_reads_some_columns_of_a_partitioned_table(
     assert repr(rows(tables, query)) == "[(Decimal('1.50'), 'a')]"
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["DECIMAL(6, 1)-DECIMAL(9, 3)-*"])
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("left", "right", "keys"),
@@ -192,7 +191,7 @@ def test_file_lookup_join_reloads_after_the_ttl_and_retracts_the_emitted_rows(
         assert list(islice(output, 3)) == [("DELETE", "old"), ("INSERT", version), ("INSERT", None)]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_file_lookup_join_reports_a_missing_or_oversized_table(tmp_path: Path) -> None:
     tables, path = environment(**{"taskmanager.memory.managed.size": "1m"}), tmp_path / "d.csv"
     tables.execute_sql(

@@ -85,7 +85,7 @@ class Lifecycle:
         self.record("close")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_fragments_do_not_deadlock_in_any_topology(parallelism: int, tmp_path: Path) -> None:
     # Each table is much larger than the buffers, and only one join per slot may run at a time.
@@ -254,7 +254,7 @@ def cluster_environment(cluster: Any, parallelism: int) -> Any:
     return env
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_killed_slot_is_recovered_and_its_spill_files_are_removed(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

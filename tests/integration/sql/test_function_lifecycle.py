@@ -60,7 +60,7 @@ class EveryKey:
         return {key: [key] for key in keys}
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["inner interval join"])
 @pytest.mark.parametrize("name", QUERIES)
 def test_operator_opens_and_closes_its_functions(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

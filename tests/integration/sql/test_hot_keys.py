@@ -64,6 +64,7 @@ def planned(directory: Path, query: str, options: dict[str, str]) -> StreamExecu
     return env
 
 
+@pytest.mark.extended(except_for=["auto"])
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "options", "shares"),

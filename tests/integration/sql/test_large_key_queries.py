@@ -25,7 +25,7 @@ from flowyarn.table import Schema, StreamTableEnvironment
 from flowyarn_engine.state import batch_state
 from flowyarn_engine.state.batch_state import Entries
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.extended(after=1)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 BACKENDS = pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 INSERT, DELETE = 0, 3
@@ -74,6 +74,7 @@ def window_ends(kind: str, time_ms: int) -> range:
     return range(first, last + 1, 1000)
 
 
+@pytest.mark.extended(except_for=["hashmap"])
 @BACKENDS
 def test_retractions_under_nan_and_null_keys(backend: str) -> None:
     sql = (
@@ -97,6 +98,7 @@ def test_retractions_under_nan_and_null_keys(backend: str) -> None:
             assert has_collections(query) == bool(live)
 
 
+@pytest.mark.extended(except_for=["n DESC-<lambda>-10-0"])
 @pytest.mark.parametrize(
     ("order", "score", "limit", "offset"),
     [
@@ -134,6 +136,7 @@ def test_top_groups(order: str, score: Any, limit: int, offset: int) -> None:
             assert result(query) == Counter(sorted(rows, key=score)[offset:][:limit])
 
 
+@pytest.mark.extended(except_for=["hashmap"])
 @BACKENDS
 def test_ranking_with_duplicates_grows_and_shrinks(backend: str) -> None:
     sql = (
@@ -152,6 +155,7 @@ def test_ranking_with_duplicates_grows_and_shrinks(backend: str) -> None:
         assert not has_collections(query)
 
 
+@pytest.mark.extended
 @BACKENDS
 @pytest.mark.parametrize("kind", ["HOP", "CUMULATE"])
 def test_windows_with_late_rows(kind: str, backend: str) -> None:
@@ -183,6 +187,7 @@ def test_windows_with_late_rows(kind: str, backend: str) -> None:
         ] == [(e, len(set(vs)), sorted(set(vs)), sorted(vs)) for e, vs in sorted(expected.items())]
 
 
+@pytest.mark.extended(except_for=["hashmap"])
 @BACKENDS
 def test_many_open_sessions_merge(backend: str) -> None:
     rows = [(1, n, 1_500 * n) for n in range(400)]
@@ -204,6 +209,7 @@ def test_many_open_sessions_merge(backend: str) -> None:
         assert not has_collections(query)
 
 
+@pytest.mark.extended(except_for=["False-hashmap"])
 @BACKENDS
 @pytest.mark.parametrize("windowed", [False, True])
 def test_full_join_of_a_large_key(windowed: bool, backend: str) -> None:
@@ -224,6 +230,7 @@ def test_full_join_of_a_large_key(windowed: bool, backend: str) -> None:
         assert not has_collections(query)
 
 
+@pytest.mark.extended(except_for=["hashmap"])
 @BACKENDS
 def test_expired_values_do_not_return(backend: str) -> None:
     with stepwise("SELECT k, MAX(v), COUNT(DISTINCT v) FROM c GROUP BY k", backend, "1 s") as query:
@@ -254,6 +261,7 @@ def tables_of(rows: list[Any], options: dict[str, Any], pace: Any = None) -> Str
     return tables
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("backend", "parallelism"), [("rocksdb", 1), ("hashmap", 3)])
 def test_top_counts_of_a_job(backend: str, parallelism: int) -> None:
     keys = Random(5).choices(range(900), k=6_000)
@@ -268,6 +276,7 @@ def test_top_counts_of_a_job(backend: str, parallelism: int) -> None:
     assert actual == Counter(n for _, n in Counter(keys).most_common(20))
 
 
+@pytest.mark.extended
 def test_cumulate_is_rescaled_onto_the_other_backend(tmp_path: Path) -> None:
     random = Random(6)
     rows = [([None, 1, 2][n % 3], random.randrange(3_000), n // 2) for n in range(8_000)]
@@ -345,6 +354,7 @@ def test_small_hopping_window_is_merged_in_memory(monkeypatch: pytest.MonkeyPatc
         assert not added, "computing a small result must not write state"
 
 
+@pytest.mark.extended(except_for=["FULL-equi-hashmap"])
 @BACKENDS
 @pytest.mark.parametrize("condition", ["", "AND c.v < d.v"], ids=["equi", "theta"])
 @pytest.mark.parametrize("kind", ["FULL", "ANTI"])
@@ -406,6 +416,7 @@ def test_insert_only_join_scans_a_large_key_once(monkeypatch: pytest.MonkeyPatch
         assert sum(sizes) <= 3 * 101
 
 
+@pytest.mark.extended(except_for=["theta"])
 @pytest.mark.parametrize("condition", ["AND a.v < b.v", ""], ids=["theta", "equi"])
 def test_insert_only_join_of_a_large_key_ends_with_the_latest_row(
     condition: str, monkeypatch: pytest.MonkeyPatch

@@ -32,7 +32,7 @@ def values(table: Table) -> list[int]:
         return sorted(row[0] for row in rows)
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("query", "parallelism"),
     [
@@ -48,6 +48,7 @@ def test_sql_supports_conditions_with_over_a_thousand_terms(query: str, parallel
     assert values(tables_at(parallelism).sql_query(query.format(NONE_OF))) == [-1, 1100]
 
 
+@pytest.mark.extended
 def test_table_api_supports_conditions_with_over_a_thousand_terms() -> None:
     table = tables_at(1).from_path("t")
     assert values(table.where(and_(*[col("x") != number for number in MANY]))) == [-1, 1100]

@@ -78,7 +78,7 @@ def final_rows(tables: StreamTableEnvironment, query: str) -> list[tuple[Any, ..
     return sorted(rows.elements())
 
 
-@pytest.mark.extended(except_every=4)
+@pytest.mark.extended(except_for=["*-1"])
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", PARALLELISMS)
 @pytest.mark.parametrize(("kind", "ids"), [("", [7, 9, 11]), ("LEFT", [6, 7, 8, 9, 10, 11])])
@@ -92,7 +92,7 @@ def test_lookup_join_retracts_the_emitted_values(
     assert sum(count for (count,) in final_rows(tables, counts)) == len(ids)
 
 
-@pytest.mark.extended(except_every=4)
+@pytest.mark.extended(except_for=["*-1"])
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", PARALLELISMS)
 @pytest.mark.parametrize(("kind", "ids"), [("", [7, 9, 11]), ("LEFT", [6, 7, 8, 9, 10, 11])])

@@ -52,8 +52,7 @@ def read_until(terminal: int, is_complete: Callable[[bytes], bool]) -> bytes:
     return output
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["shell-query"])
 @pytest.mark.parametrize(
     ("arguments", "insert"),
     [

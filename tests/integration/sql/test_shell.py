@@ -125,7 +125,7 @@ def test_editor_highlights_completes_and_recalls_statements(start: Start, tmp_pa
     assert stat.S_IMODE(history.stat().st_mode) == 0o600
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_table_mode_updates_rows_in_place(start: Start, tmp_path: Path) -> None:
     shell = start()
     add_words(tmp_path, "first", "a", "日本")
@@ -141,7 +141,7 @@ def test_table_mode_updates_rows_in_place(start: Start, tmp_path: Path) -> None:
     assert shell.exit_code() == 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_script_with_limit_cancels_its_job_without_loading_the_editor(tmp_path: Path) -> None:
     script = f"{TABLES}{CHECKPOINTS}SELECT * FROM endless LIMIT 2; -- two\n"
     command = [sys.executable, "-X", "importtime", *FLOW_SQL]

@@ -85,7 +85,7 @@ def result(tables: TableEnvironment, query: str) -> Counter[tuple[Any, ...]]:
     return +counts
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["SELECT k +*-batch"])
 @pytest.mark.parametrize("batch", [True, False], ids=["batch", "streaming"])
 @pytest.mark.parametrize(
     "query",
@@ -118,7 +118,7 @@ def test_query_results_match_sqlite(query: str, batch: bool, database: sqlite3.C
     assert result(session(batch), query) == Counter(database.execute(query).fetchall())
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["streaming"])
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.slow
 def test_except_all_and_intersect_all_respect_duplicates(batch: bool) -> None:
@@ -157,7 +157,7 @@ def test_global_aggregate_of_empty_input_emits_row_only_in_batch_mode() -> None:
     assert result(session(batch=False), query) == Counter()
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["streaming"])
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 def test_rollup_of_empty_input_has_no_grand_total(batch: bool) -> None:
@@ -193,7 +193,7 @@ WINDOWS = {
 }
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["TUMBLE-streaming", "HOP-batch"])
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.parametrize("kind", WINDOWS)
@@ -227,7 +227,7 @@ def test_window_tvf_aggregation_over_a_file_source_returns_the_sum_per_window(
     assert Counter(map(tuple, table_result.collect())) == expected
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["groups of windows"])
 @pytest.mark.parametrize(
     "query",
     [
@@ -348,7 +348,7 @@ def test_table_api_computes_tumbling_and_over_windows() -> None:
     }
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["streaming"])
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.slow
 def test_session_windows_can_be_grouped_by_other_columns(batch: bool) -> None:
@@ -412,7 +412,7 @@ def test_view_created_from_a_datastream_exposes_the_chosen_fields_and_a_rowtime_
         result(tables, "SELECT ts FROM u")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_jdbc_lookup_join_returns_the_same_rows_with_and_without_a_cache(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -446,7 +446,7 @@ def test_jdbc_lookup_join_returns_the_same_rows_with_and_without_a_cache(
         assert Counter(map(tuple, rows)) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_upsert_sink_keeps_latest_row_when_join_key_changes(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -538,7 +538,7 @@ def words(text: str) -> Any:
         yield word, len(word)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_sql_can_call_scalar_udfs_table_udfs_aggregate_udfs_and_pandas_udfs() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
 
@@ -577,7 +577,7 @@ class Top2(TableAggregateFunction):
             yield Row(place + 1, value)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_table_map_and_flat_aggregate_pass_whole_rows_to_udfs() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     table = tables.from_elements([("a", 1), ("a", 3), ("a", 2), ("b", 5)], ["k", "n"])
@@ -658,7 +658,7 @@ def counted(
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_query_restores_from_savepoint(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     database = sqlite3.connect(tmp_path / "counts.db", isolation_level=None)
     request.addfinalizer(database.close)
@@ -689,7 +689,7 @@ def test_query_restores_from_savepoint(tmp_path: Path, request: pytest.FixtureRe
 # ---------------------------------------------------------------------------------------- flow sql
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_sql_runs_and_stops_jobs_on_cluster(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
@@ -723,7 +723,7 @@ def test_flow_sql_runs_and_stops_jobs_on_cluster(
     assert job not in flow("list")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_match_recognize_results_match_flink(tmp_path: Path) -> None:
     """The expected results were recorded with Flink 1.20.5."""
     reference = json.loads((Path(__file__).parent / "flinks_matches.json").read_text())

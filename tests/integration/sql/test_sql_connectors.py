@@ -109,7 +109,7 @@ def test_kafka_json_with_nested_rows_is_copied_unchanged(kafka: KafkaServer) -> 
     ]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["0"])
 @pytest.mark.parametrize("rows", [0, 100])
 def test_upsert_kafka_keeps_the_latest_row_of_each_key(kafka: KafkaServer, rows: int) -> None:
     topic = kafka.new_topic(2)

@@ -45,7 +45,7 @@ def write(kafka: KafkaServer, topic: str, partition: int, seconds: range) -> Non
     kafka.write(topic, map(json.dumps, rows), partition=partition)
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_reading_a_kafka_backlog_from_several_partitions_drops_no_rows_as_late(
     kafka: KafkaServer, parallelism: int

@@ -103,7 +103,7 @@ def gateway(start_cluster_of_module: Callable[..., StandaloneCluster]) -> Iterat
     assert gateway.process.wait(DEADLINE_S) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_model_is_loaded_in_a_slot_and_its_key_is_masked(gateway: Gateway, tmp_path: Path) -> None:
     (tmp_path / "process_model.py").write_text(
         f"import os\nassert os.getpid() != {gateway.process.pid}\n"
@@ -121,7 +121,7 @@ def test_model_is_loaded_in_a_slot_and_its_key_is_masked(gateway: Gateway, tmp_p
     assert "'api-key' = '******'" in gateway.rows("SHOW CREATE MODEL m")[0][0]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_statements_execute_in_submission_order(gateway: Gateway, tmp_path: Path) -> None:
     """Clients such as dbt do not wait for SET or CREATE TABLE to finish."""
     columns = "(n INT, s STRING)"
@@ -137,7 +137,7 @@ def test_statements_execute_in_submission_order(gateway: Gateway, tmp_path: Path
     assert many[-1] == [9]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_large_result_is_paginated(gateway: Gateway) -> None:
     options = "'connector' = 'datagen', 'number-of-rows' = '12345', 'fields.n.kind' = 'sequence'"
     ends = "'fields.n.start' = '1', 'fields.n.end' = '12345'"
@@ -157,7 +157,7 @@ def test_closing_operation_cancels_query(gateway: Gateway) -> None:
     await_condition(lambda: gateway.jobs()[page["jobID"]] == "CANCELED")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_gateway_shutdown_cancels_queries(gateway: Gateway) -> None:
     """Otherwise the jobs would occupy their slots indefinitely, with no client to read results."""
     other = Gateway(gateway.cluster, "other")

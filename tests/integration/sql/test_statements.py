@@ -31,7 +31,7 @@ def changes(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
     return [(row.get_row_kind().name, *row) for row in tables.execute_sql(query).collect()]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_sql_client_uses_command_line_options_before_and_after_reset() -> None:
     statements = [SUM, "SET 'execution.runtime-mode' = 'streaming'", "RESET", SUM]
     arguments = [part for statement in statements for part in ("-e", statement)]

@@ -116,8 +116,7 @@ def operators(query: str) -> list[Relation]:
     return list(distinct_relations(session(batch=True).sql_query(query)._relation))
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.skipif(sqlite3.sqlite_version_info < (3, 39), reason="SQLite lacks FULL JOIN")
 @pytest.mark.parametrize("batch", [True, False], ids=["batch", "streaming"])
 def test_subqueries_match_sqlite_and_duckdb(batch: bool) -> None:
@@ -135,6 +134,7 @@ def test_subqueries_match_sqlite_and_duckdb(batch: bool) -> None:
         assert Counter([row[1:] for row in rows if row[0] == number]) == expected[query], query
 
 
+@pytest.mark.extended(except_for=["batch"])
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [True, False], ids=["batch", "streaming"])
 def test_domain_matches_null_nan_and_nested_values(batch: bool) -> None:

@@ -79,7 +79,7 @@ def rows(table: Table) -> list[Row]:
 # ------------------------------------------------------------------------------------- functions
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvironment) -> None:
     table = tables.from_elements(READINGS, row_of(a=DataTypes.TINYINT(), b=INT, c=STRING))
@@ -98,7 +98,7 @@ def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvir
     assert len(rows(joined)) == 6
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
     tables: TableEnvironment,
@@ -116,7 +116,7 @@ def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
     assert rows(mapped) == [Row(2, 10), Row(4, 8)]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironment) -> None:
     tokyo, moment = ZoneInfo("Asia/Tokyo"), DataTypes.TIMESTAMP_LTZ(3)
@@ -166,7 +166,7 @@ def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironmen
     assert actual == ([Row(midnight, midnight)], [Row(eleven)], [Row(eleven)] * 2)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_pandas_udf_receives_arrays_as_numpy_arrays(tables: TableEnvironment) -> None:
     numbers, texts = DataTypes.ARRAY(INT), DataTypes.ARRAY(DataTypes.ARRAY(STRING))
@@ -185,7 +185,7 @@ def test_pandas_udf_receives_arrays_as_numpy_arrays(tables: TableEnvironment) ->
     assert rows(tables.from_pandas(frame)) == [Row([["x", None], ["y", "z"]])]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_pandas_udf_must_return_one_value_per_row(tables: TableEnvironment) -> None:
     table = tables.from_elements([(1,)], ["a"])
@@ -247,7 +247,7 @@ def test_table_aggregations_accept_row_based_and_pandas_aggregate_functions(
     assert_frame_equal(frame.sort_values("a").reset_index(drop=True), expected)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_aggregate_function_that_declares_its_result_type_needs_no_udaf_wrapper(
     tables: TableEnvironment,
@@ -299,7 +299,7 @@ def test_chained_flat_aggregate_handles_retractions(streams: StreamTableEnvironm
 # ------------------------------------------------------------------------------------------ rows
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
     inner = row_of(a=STRING, b=DataTypes.BOOLEAN())
@@ -326,7 +326,7 @@ def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
             tables.from_elements([(*values[:5], [make("x", "y")], {}, None)], kinds)
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_from_elements_reads_naive_datetimes_in_session_time_zone(tables: TableEnvironment) -> None:
     noon = datetime.datetime(2026, 1, 1, 12)
@@ -371,7 +371,7 @@ def test_from_elements_accepts_row_expressions(tables: TableEnvironment) -> None
     assert rows(table) == [Row(1, "a"), Row(2, "b")]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     frame = pd.DataFrame({"a": [1, 2], "b": ["x", None], "c": [0.5, float("nan")]})
@@ -387,7 +387,7 @@ def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     assert table.filter(table.a > 5).to_pandas().empty
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_with_columns_and_without_columns_functions_accept_column_ranges(
     tables: TableEnvironment,
@@ -400,7 +400,7 @@ def test_with_columns_and_without_columns_functions_accept_column_ranges(
 # ----------------------------------------------------------------------------------------- names
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["stream"])
 @pytest.mark.slow
 def test_sql_in_operator_of_the_table_api_accepts_a_table_as_its_subquery(
     tables: TableEnvironment,
@@ -570,7 +570,6 @@ def test_pyflink_1_13_batch_program_runs(capfd: pytest.CaptureFixture[str]) -> N
     assert sorted(capfd.readouterr().out.split("\n")) == ["", "+I[==, 4]", "+I[a, 4]"]
 
 
-@pytest.mark.slow(after=1)
 def test_nested_row_fields_are_accessible_as_attributes(tables: TableEnvironment) -> None:
     place = row_of(name=STRING, at=row_of(lat=DataTypes.DOUBLE()))
     table = tables.from_elements([(("Berlin", (52.5,)),)], row_of(place=place))
@@ -579,7 +578,6 @@ def test_nested_row_fields_are_accessible_as_attributes(tables: TableEnvironment
         assert [list(row) for row in rows] == [["Berlin", 53.0]]
 
 
-@pytest.mark.slow(after=1)
 def test_collect_aggregate_function_returns_a_multiset_of_the_non_null_values(
     tables: TableEnvironment,
 ) -> None:
@@ -590,7 +588,7 @@ def test_collect_aggregate_function_returns_a_multiset_of_the_non_null_values(
     assert list(last) == [{1: 2, 3: 1}, "{1=2, 3=1}"]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", [1, 3])
 def test_only_inner_lateral_join_supports_condition(parallelism: int) -> None:

@@ -57,7 +57,7 @@ def rows(table: Table) -> list[tuple[Any, ...]]:
     return sorted([tuple(row) for row in table.execute().collect()])
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["False-p-*-1"])
 @pytest.mark.parametrize("parallelism", [1, 3])
 @pytest.mark.parametrize(
     ("batch", "time", "pairs", "triples"),
@@ -78,7 +78,7 @@ def test_tumbling_and_sliding_count_windows_sum_the_expected_rows_per_key(
     assert rows(result) == [(key, total) for key, sums in triples.items() for total in sums]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("parallelism", [1, 3])
 def test_batch_windows_accept_any_time_column(tmp_path: Path, parallelism: int) -> None:
     table = readings(tmp_path, True, parallelism)

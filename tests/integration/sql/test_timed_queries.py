@@ -16,7 +16,7 @@ from flowyarn.table import Schema, StreamTableEnvironment
 from flowyarn.table.runtime.stateful import accumulators
 from flowyarn.table.runtime.stateful.interval_join import IntervalJoin
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.extended(after=1)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 BACKENDS = pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 INSERT, UPDATE, DELETE = 0, 2, 3
@@ -57,12 +57,14 @@ def interval(time: str, kind: str = "INNER", bound: str = HOUR) -> str:
     )
 
 
+@pytest.mark.extended(except_for=["p"])
 @pytest.mark.parametrize("time", ["p", "ts"])
 def test_interval_join_in_automatic_mode(time: str) -> None:
     actual = Counter(map(tuple, stream_of(interval(time), "AUTOMATIC").execute_and_collect()))
     assert actual == Counter((a[1], b[1]) for a in ROWS for b in ROWS if a[0] == b[0])
 
 
+@pytest.mark.extended(except_for=["p"])
 @pytest.mark.parametrize("time", ["p", "ts"])
 def test_range_frame_in_automatic_mode(time: str) -> None:
     sql = f"SELECT v, COUNT(*) OVER (PARTITION BY k ORDER BY {time} RANGE {HOUR} PRECEDING) FROM a"
@@ -112,6 +114,7 @@ def test_idle_state_is_removed_without_input() -> None:
         assert not has_state(query)
 
 
+@pytest.mark.extended(except_for=["ROWS 400-hashmap"])
 @BACKENDS
 @pytest.mark.parametrize("frame", ["ROWS 400", f"RANGE {SECOND}", "RANGE UNBOUNDED"])
 def test_large_frames(frame: str, backend: str) -> None:
@@ -144,6 +147,7 @@ def test_large_frames(frame: str, backend: str) -> None:
         assert has_state(query) == (SECOND not in frame)
 
 
+@pytest.mark.extended(except_for=["hashmap"])
 @BACKENDS
 def test_full_interval_join_of_a_large_key(backend: str) -> None:
     random, sides = Random(2), {"a": [], "b": []}
@@ -177,6 +181,7 @@ def test_full_interval_join_of_a_large_key(backend: str) -> None:
         assert not has_state(query)
 
 
+@pytest.mark.extended(except_for=["hashmap"])
 @BACKENDS
 def test_many_versions_wait_beyond_the_ttl(backend: str) -> None:
     random = Random(3)
@@ -200,6 +205,7 @@ def test_many_versions_wait_beyond_the_ttl(backend: str) -> None:
         assert not has_state(query)
 
 
+@pytest.mark.extended(except_for=["upserts"])
 @pytest.mark.parametrize(
     "view",
     [
@@ -222,6 +228,7 @@ def test_deleted_version_does_not_merge_the_sessions_of_its_source(view: str) ->
         assert query.rows == Counter([(799, 5), (800, None), (2, 6), (3, 7)])
 
 
+@pytest.mark.extended(except_for=["0 ms"])
 @pytest.mark.parametrize("ttl", ["0 ms", "1 h"])
 def test_temporal_join_does_not_alter_the_changelog_of_its_versioned_table(ttl: str) -> None:
     sql = f"{TEMPORAL} UNION ALL SELECT k, CAST(ms AS INT) FROM upserts"
@@ -242,6 +249,7 @@ def test_temporal_self_join_retracts_a_deleted_row_once() -> None:
         assert query.changes == [(5, 5, INSERT), (5, 5, DELETE)]
 
 
+@pytest.mark.extended(except_for=["30-5"])
 @pytest.mark.parametrize(("deleted_ms", "value"), [(30, 5), (None, None)])
 def test_deleted_version_of_a_shared_upsert_source(deleted_ms: Any, value: int | None) -> None:
     sql = f"{TEMPORAL} UNION ALL SELECT CAST(ms AS INT), v FROM upserts"
@@ -264,6 +272,7 @@ def test_deferred_error_of_an_unmatched_row() -> None:
             query.insert("b", (1, 7, 6))
 
 
+@pytest.mark.extended(except_for=["over"])
 @pytest.mark.parametrize(
     ("sql", "has_time"),
     [

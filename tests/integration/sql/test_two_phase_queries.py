@@ -17,7 +17,7 @@ import pytest
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.table import StreamTableEnvironment
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.extended(after=1)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 STRATEGY = "table.optimizer.agg-phase-strategy"
 TWO_PHASE = {STRATEGY: "TWO_PHASE"}
@@ -73,6 +73,7 @@ def unordered() -> list[Any]:
     return [(n % 2, n % 701, 10 * n + random.randrange(400) * 10) for n in range(3_000)]
 
 
+@pytest.mark.extended(except_for=["plain"])
 @WITH_AND_WITHOUT_SPLIT
 def test_row_is_late_for_all_distinct_columns_or_none(tmp_path: Path, options: Any) -> None:
     rows, sql = unordered(), windowed("COUNT(DISTINCT v), COUNT(DISTINCT v + 1)", "TUMBLE")
@@ -81,6 +82,7 @@ def test_row_is_late_for_all_distinct_columns_or_none(tmp_path: Path, options: A
     )
 
 
+@pytest.mark.extended(except_for=["plain"])
 @WITH_AND_WITHOUT_SPLIT
 def test_infinite_sum_stays_infinite(tmp_path: Path, options: Any) -> None:
     rows = [(1, 1, 0), (0, 3, 0), (5, 1, 0)]
@@ -91,6 +93,7 @@ def test_infinite_sum_stays_infinite(tmp_path: Path, options: Any) -> None:
     assert run(tmp_path, rows, sql, options) == Counter([(2, 6.0, float("inf"))])
 
 
+@pytest.mark.extended(except_for=["two-columns"])
 @pytest.mark.parametrize(
     ("value", "values", "expected"),
     [
@@ -108,6 +111,7 @@ def test_guarded_division_tolerates_intermediate_counts_of_zero(
     assert run(tmp_path, rows, sql, SPLIT) == Counter([(1, expected)])
 
 
+@pytest.mark.extended(except_for=["ONE_PHASE"])
 @pytest.mark.parametrize("strategy", ["ONE_PHASE", "TWO_PHASE"])
 def test_last_value_of_late_cumulate_rows(tmp_path: Path, strategy: str) -> None:
     rows = [(-1, 0, 2_500)]
@@ -116,6 +120,7 @@ def test_last_value_of_late_cumulate_rows(tmp_path: Path, strategy: str) -> None
     assert actual == Counter((k, vs[-1]) for k, vs in windows(rows, "CUMULATE"))
 
 
+@pytest.mark.extended(except_for=["-HOP"])
 @pytest.mark.parametrize("kind", ["HOP", "CUMULATE"])
 @pytest.mark.parametrize("distinct", ["", "DISTINCT"])
 def test_two_phase_windows_with_late_rows(tmp_path: Path, kind: str, distinct: str) -> None:

@@ -103,7 +103,7 @@ def checkpoints(directory: Path) -> dict[str, Any]:
     }
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["SELECT id, f(f(v)*-pandas-streaming"])
 @pytest.mark.parametrize("mode", ["streaming", "batch"])
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("query", QUERIES)
@@ -118,7 +118,7 @@ def test_function_in_any_position(query: str, kind: str, mode: str, tmp_path: Pa
     assert final_rows(tables, query) == expected_rows(tmp_path, query)
 
 
-@pytest.mark.extended(except_every=4)
+@pytest.mark.extended
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 @pytest.mark.parametrize("kind", KINDS)
 def test_output_is_exact_after_a_killed_slot(kind: str, parallelism: int, tmp_path: Path) -> None:
@@ -153,6 +153,7 @@ def test_each_function_gets_its_batch_size_despite_a_fixed_cost(tmp_path: Path) 
     assert (ids, max(first), max(second)) == (tuple(range(2_000)), 100, 32)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_chained", [True, False])
 def test_slow_function_does_not_stall_checkpoints(is_chained: bool, tmp_path: Path) -> None:
     options = {"pipeline.operator-chaining.enabled": is_chained, **checkpoints(tmp_path)}

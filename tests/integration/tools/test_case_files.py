@@ -45,6 +45,7 @@ def instance(name: str, **attributes: Any) -> dict[str, Any]:
     return {"arguments": [{"$object": name, "attributes": attributes}]}
 
 
+@pytest.mark.extended(except_for=["alias"])
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "change",

@@ -294,7 +294,7 @@ def check_fails_again(kind: str, message: str) -> FailedCall:
     return call
 
 
-@pytest.mark.slow(after=4)
+@pytest.mark.slow(except_for=["map", "lambda", "builtin", "filter"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_replaying_a_failed_user_function_call_raises_the_same_error(
     kind: str, run_directory: Path
@@ -361,7 +361,7 @@ ASKED = {
 }
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["join"])
 @pytest.mark.parametrize("kind", ASKED)
 @pytest.mark.slow
 def test_flow_debug_without_arguments_opens_pdb_at_the_failing_line(
@@ -375,7 +375,7 @@ def test_flow_debug_without_arguments_opens_pdb_at_the_failing_line(
     assert f"{answer}\n" in output.partition("(Pdb)")[2]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_debug_turns_a_failure_into_a_regression_test_that_passes_only_with_the_fix(
     run_directory: Path, tmp_path: Path, refunds: str
 ) -> None:
@@ -399,7 +399,7 @@ def test_flow_debug_turns_a_failure_into_a_regression_test_that_passes_only_with
     assert "failed_call.py" not in str(failure.getrepr()), "pytest shows flowyarn's source"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_debug_downloads_the_recording_of_a_failed_function_call_from_the_cluster(
     start_cluster: Callable[..., StandaloneCluster],
 ) -> None:
@@ -435,8 +435,7 @@ def odd(value):
     return value
 
 
-@pytest.mark.extended(after=2)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_records_are_dead_lettered_exactly_once(
     seed: int, run_directory: Path, tmp_path: Path
@@ -501,9 +500,8 @@ class Sieve(KeyedProcessFunction):
         yield "timer", timestamp
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.slow
 def test_fixed_job_reprocesses_dead_letters(seed: int, run_directory: Path, tmp_path: Path) -> None:
     """Each record is processed exactly once, despite a killed process and rescaling."""
     rng = random.Random(seed)
@@ -617,7 +615,7 @@ env.execute("shares")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_flow_debug_restores_records_that_are_instances_of_user_defined_classes(
     run_directory: Path, tmp_path: Path
 ) -> None:

@@ -33,6 +33,7 @@ def where(start_cluster_of_module: Callable[..., StandaloneCluster]) -> tuple[st
     return "-m", f"localhost:{start_cluster_of_module(task_managers=1, slots=4).rest_port}"
 
 
+@pytest.mark.extended
 def test_flow_debug_processes_records_with_the_state_of_the_running_job(
     where: tuple[str, str], tmp_path: Path
 ) -> None:
@@ -73,6 +74,7 @@ def test_flow_debug_processes_records_with_the_state_of_the_running_job(
     flow("cancel", *where, job_id)
 
 
+@pytest.mark.extended
 def test_flow_debug_runs_a_given_record_on_live_window_state_when_checkpointing_is_off(
     where: tuple[str, str], tmp_path: Path
 ) -> None:
@@ -101,6 +103,7 @@ def test_flow_debug_runs_a_given_record_on_live_window_state_when_checkpointing_
         assert error in output and "Traceback" not in output
 
 
+@pytest.mark.extended
 def test_failed_job_stores_its_source_code_with_its_checkpoints_for_later_debugging(
     tmp_path: Path,
 ) -> None:
@@ -129,6 +132,7 @@ def test_failed_job_stores_its_source_code_with_its_checkpoints_for_later_debugg
     assert "-> balance = (self.balance" in output and "(Pdb) (2, 5)\n" in output
 
 
+@pytest.mark.extended(except_for=["--key 1---key needs --operator"])
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
@@ -199,6 +203,7 @@ class Editor:
             yield json.loads(self._file.read(int(header.split(b":")[1])))
 
 
+@pytest.mark.extended
 def test_ide_debugger_attached_to_flow_debug_stops_at_the_failing_line(tmp_path: Path) -> None:
     program = tmp_path / "refunds.py"
     program.write_text(file_of("operations/debugging.md", "refunds.py"))

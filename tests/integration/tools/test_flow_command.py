@@ -163,6 +163,7 @@ def submitted(out: str) -> str:
     return match[1]
 
 
+@pytest.mark.extended(except_for=["embedded"])
 @pytest.mark.slow
 def test_flow_run_in_attached_mode_prints_the_same_messages_as_the_flink_cli(flow):
     code, out, err = flow.run("count.py", "-p", "x")
@@ -173,6 +174,7 @@ def test_flow_run_in_attached_mode_prints_the_same_messages_as_the_flink_cli(flo
     assert out.endswith("ms\n\nafter ['-p', 'x']\n")
 
 
+@pytest.mark.extended(except_for=["embedded"])
 @pytest.mark.slow
 def test_failed_job_prints_user_traceback(flow):
     code, _, err = flow.run("fail.py")
@@ -183,7 +185,7 @@ def test_failed_job_prints_user_traceback(flow):
     assert "flowyarn/" not in err
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["embedded-nothing.py-1-error: the program "])
 @pytest.mark.parametrize(
     ("program", "code", "text"),
     [
@@ -200,7 +202,7 @@ def test_flow_run_reports_the_exit_code_and_error_of_a_program_that_submits_no_j
     assert text in err
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["embedded--pyfs elsewhere/lib.py collect.py"])
 @pytest.mark.parametrize(
     "line",
     [
@@ -221,6 +223,7 @@ def test_flow_run_ships_the_program_together_with_its_modules(flow, line):
     assert out.endswith("[101, 102]\n")
 
 
+@pytest.mark.extended(except_for=["embedded"])
 @pytest.mark.slow
 def test_pyflink_program_runs_unchanged(flow):
     code, out, err = flow.run("-pyfs", "theirs", "theirs.py")
@@ -228,7 +231,7 @@ def test_pyflink_program_runs_unchanged(flow):
     assert out.endswith("[101, 102]\n")
 
 
-@pytest.mark.extended(except_every=2)
+@pytest.mark.extended(except_for=["embedded--"])
 @pytest.mark.slow
 @pytest.mark.parametrize("program", ["-", "/dev/stdin", "<(cat)"])
 def test_program_can_be_read_from_pipe(flow, program):
@@ -266,7 +269,6 @@ def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
     await_condition(lambda: states(flow)[job_id] == state, pause_s=0.05)
 
 
-@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("command", [[*FLOW, "run"], [sys.executable]])
 def test_program_runs_with_closed_standard_streams(flow, command):
@@ -278,7 +280,7 @@ def test_program_runs_with_closed_standard_streams(flow, command):
     assert done.returncode == 0
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended(except_for=["next(collect())-1"])
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("line", ["next(collect())", "results = collect(); next(results)"])
@@ -303,7 +305,7 @@ def test_killing_flow_run_leaves_no_child_processes_behind(directory):
     process.communicate(timeout=DEADLINE_S)  # returns once every process has closed the pipes
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_ctrl_c_leaves_cluster_job_running_until_canceled(standalone):
     out, err = interrupted(standalone.start("run", "endless.py"))
     job_id = submitted(out)
@@ -319,7 +321,7 @@ def test_ctrl_c_leaves_cluster_job_running_until_canceled(standalone):
     wait_for_state(standalone, job_id, "CANCELED")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_ctrl_c_cancels_a_job_submitted_with_shutdown_on_attached_exit(standalone):
     out, err = interrupted(standalone.start("run", "-sae", "endless.py"))
     job_id = submitted(out)
@@ -327,7 +329,7 @@ def test_ctrl_c_cancels_a_job_submitted_with_shutdown_on_attached_exit(standalon
     wait_for_state(standalone, job_id, "CANCELED")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_detached_job_can_be_submitted_and_canceled_via_rpc_port(standalone):
     conf = (standalone.directory / "conf" / "flow-conf.yaml").read_text()
     rpc = re.search(r"jobmanager.rpc.port: (\d+)", conf)[1]
@@ -339,7 +341,7 @@ def test_detached_job_can_be_submitted_and_canceled_via_rpc_port(standalone):
     wait_for_state(standalone, job_id, "CANCELED")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_job_waiting_for_slots_prints_notice(standalone):
     process = standalone.start("run", "-sae", "-p", "5", "endless.py")
     assert process.stderr is not None

@@ -70,7 +70,7 @@ def written(sink: Path) -> dict[int, int]:
     return rows(committed(sink))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.extended), 3])
 def test_dry_run_compares_the_output_of_a_new_version_with_that_of_the_running_job(
     parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
@@ -119,7 +119,7 @@ def old_version_rows(output_dir: Path, sink: str) -> list[Any]:
     return [*map(ast.literal_eval, (output_dir / "old" / f"{sink}.rows").read_text().splitlines())]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_dry_run_compares_two_versions_of_a_windowed_job_on_a_cluster(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
@@ -211,7 +211,7 @@ def test_dry_run_compares_two_versions_of_a_sql_job_that_reads_from_kafka(
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_deploying_after_a_dry_run_replaces_the_job_or_keeps_the_old_version_on_failure(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
@@ -316,7 +316,7 @@ def test_dry_run_reports_blocked_connections_even_in_try_blocks_and_async_tasks(
     assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in output
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_dry_run_counts_dead_letters_without_storing_them(tmp_path: Path) -> None:
     old, new = tmp_path / "old.py", tmp_path / "new.py"
     old.write_text(

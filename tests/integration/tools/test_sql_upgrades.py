@@ -10,7 +10,7 @@ import pytest
 
 from flowyarn.cli.main import flow
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TABLES = """
 CREATE TABLE orders (customer INT, product INT)

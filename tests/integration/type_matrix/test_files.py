@@ -33,19 +33,19 @@ def tables(name: str, tmp_path: Path) -> Tables:
     return DeltaTables(tmp_path) if name == "delta" else Files(FILE_FORMATS[name], tmp_path)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["parquet"])
 @pytest.mark.parametrize("name", _CASES)
 def test_source_reads_every_type(tables: Tables) -> None:
     report(check_reading(tables, "streaming"))
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["parquet"])
 @pytest.mark.parametrize("name", _CASES)
 def test_sink_writes_every_type(tables: Tables) -> None:
     report(check_writing(tables, "streaming"))
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["parquet"])
 @pytest.mark.parametrize("name", _CASES)
 def test_unsupported_types_are_rejected(tables: Tables) -> None:
     report(check_rejections(tables))
@@ -57,21 +57,19 @@ def test_batch_source_reads_every_type(tables: Tables) -> None:
     report(check_reading(tables, "batch"))
 
 
-@pytest.mark.slow
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("name", _NAMES)
 def test_batch_sink_writes_every_type(tables: Tables) -> None:
     report(check_writing(tables, "batch"))
 
 
-@pytest.mark.slow
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("name", _NAMES)
 def test_collect_returns_every_type(tables: Tables) -> None:
     report(check_reading(tables, "collect"))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["json", "csv"])
 @pytest.mark.parametrize("check", [check_reading, check_writing])
 @pytest.mark.parametrize(

@@ -34,10 +34,12 @@ def tables(form: str, directory: Path, metastore: MetastoreServer) -> HiveTables
     return HiveTables(form, directory, metastore)
 
 
+@pytest.mark.extended(except_for=["parquet"])
 def test_source_reads_every_type(tables: HiveTables) -> None:
     report(check_reading(tables, "batch"))
 
 
+@pytest.mark.extended(except_for=["parquet"])
 def test_sink_writes_every_type(tables: HiveTables) -> None:
     report(check_writing(tables, "batch"))
 

@@ -21,6 +21,7 @@ pytestmark = [
     pytest.mark.integration,
     pytest.mark.external,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+    pytest.mark.extended,
 ]
 
 
@@ -37,18 +38,15 @@ def tables(tmp_path: Path, java: subprocess.Popen[str]) -> IcebergTables:
     return IcebergTables(tmp_path, java)
 
 
-@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("mode", ["streaming", "batch"])
 def test_source_reads_every_type(tables: IcebergTables, mode: str) -> None:
     report(check_reading(tables, mode))
 
 
-@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("mode", ["streaming", "batch"])
 def test_sink_writes_every_type(tables: IcebergTables, mode: str) -> None:
     report(check_writing(tables, mode))
 
 
-@pytest.mark.extended
 def test_unsupported_types_are_rejected(tables: IcebergTables) -> None:
     report(check_rejections(tables))

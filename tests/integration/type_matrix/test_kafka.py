@@ -41,6 +41,7 @@ def test_sink_writes_every_type(topics: Topics) -> None:
     report(check_writing(topics, "streaming"))
 
 
+@pytest.mark.extended(except_for=["avro-confluent"])
 @pytest.mark.parametrize("name", _NAMES)
 def test_unsupported_types_are_rejected(topics: Topics) -> None:
     report(check_rejections(topics))

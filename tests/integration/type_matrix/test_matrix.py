@@ -70,7 +70,7 @@ class _RoundTrip(Files):
         write_with_flowyarn(self, place, columns, "streaming")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_matrix_detects_nested_decimals_that_are_stored_as_strings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,7 +32,7 @@ def to_text(directory: Path, rng: Random) -> Sink:
     return TextFileSink(str(directory / "out"), overwrite=rng.random() < 0.5)
 
 
-@pytest.mark.slow(after=6)
+@pytest.mark.extended(except_for=["to_parts-True-*", "to_parts-False-0"])
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("bounded", [True, False])
 @pytest.mark.parametrize("make", [to_parts, to_text])

@@ -15,7 +15,7 @@ from flowyarn_engine.keys.number_table import NumberTable
 PREFIXES = ["", "w", "sensor_", "seven77", "a rather long value ", "ä\0", "\0", "\0\0"]
 
 
-@pytest.mark.slow(after=5)
+@pytest.mark.extended(except_for=["10-*"])
 @pytest.mark.parametrize("kind", [pa.string(), pa.large_string(), pa.int64(), pa.int32()])
 @pytest.mark.parametrize("distinct", [10, 60, 20_000])
 def test_dictionary_encoding_gives_a_value_the_same_code_in_every_batch(

@@ -152,7 +152,7 @@ class _Elsewhere(LentBlocks):
         self.place = "/proc/0/fd/0 00"
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["LentBlocks"])
 @pytest.mark.parametrize("kind", [LentBlocks, _Elsewhere])
 def test_large_columnar_batches_arrive_intact_through_shared_memory_or_a_socket(
     kind: type[LentBlocks],

@@ -250,8 +250,7 @@ def _partitioners() -> list[tuple[str, Callable[[int], Partitioner]]]:
     ]
 
 
-@pytest.mark.extended(except_every=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["rows-hash-1"])
 @pytest.mark.parametrize("channels", [1, 2, 4])
 @pytest.mark.parametrize("name", [name for name, _ in _partitioners()])
 @pytest.mark.parametrize("face", [rows, columns])

@@ -264,7 +264,7 @@ def negative(value):
     return value
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 def test_state_emitted_by_read_only_function_is_safe_from_downstream_mutation(backend: str) -> None:
     script = Script()

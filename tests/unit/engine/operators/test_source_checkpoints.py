@@ -33,7 +33,7 @@ def test_file_source_is_exactly_once(tmp_path, seed):
     check_source(source, map(str, range(100)), seed)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["0"])
 @pytest.mark.parametrize("seed", range(8))
 def test_continuous_file_source_reads_new_files_exactly_once(tmp_path, seed):
     lines = StreamFormat.text_line_format()

@@ -80,8 +80,7 @@ class Shown(WindowFunction):
         return [(key, (window.start, window.end), list(inputs))]
 
 
-@pytest.mark.extended(after=7)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-tumbling"])
 @pytest.mark.parametrize("assigner", ASSIGNERS)
 @settings(max_examples=150)
 @given(

@@ -116,7 +116,7 @@ operations = st.lists(
 )
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @settings(max_examples=150, deadline=None)
 @given(operations)
 def test_snapshot_is_isolated_from_later_writes(steps) -> None:
@@ -168,8 +168,7 @@ def test_starting_a_new_snapshot_aborts_the_unfinished_previous_one() -> None:
     assert len(list(second)) == 1
 
 
-@pytest.mark.extended(except_every=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-1"])
 @pytest.mark.parametrize("parallelism", [1, 3, 4])
 def test_each_subtask_restores_only_its_key_groups(parallelism: int) -> None:
     cursor, pieces = Cursor(), []

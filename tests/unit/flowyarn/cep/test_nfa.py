@@ -555,7 +555,7 @@ def patterns(draw) -> Pattern:
     return pattern
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=300, deadline=None)
 @given(pattern=patterns(), letters=st.text("abcd", max_size=6))
 def test_nfa_agrees_with_brute_force_matcher(pattern, letters):

@@ -57,8 +57,7 @@ COLUMNS = {
 }
 
 
-@pytest.mark.extended(except_every=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["int-int"])
 @pytest.mark.parametrize(
     ("left", "right"),
     [*itertools.product(("int", "float"), repeat=2), ("str", "str"), ("bool", "bool")],

@@ -79,7 +79,7 @@ def nested(inner):
 TYPED = st.recursive(st.sampled_from(BASIC), nested, max_leaves=3)
 
 
-@pytest.mark.slow(after=5)
+@pytest.mark.extended(except_for=["String-*", "Boolean-*", "Byte-*", "Short-*"])
 @pytest.mark.parametrize(("type_info", "values"), BASIC, ids=lambda v: str(v)[:40])
 def test_basic_values_round_trip(type_info, values):
     @settings(max_examples=30)

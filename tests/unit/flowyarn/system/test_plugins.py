@@ -95,7 +95,7 @@ def tables() -> TableEnvironment:
     return TableEnvironment.create(EnvironmentSettings.in_batch_mode())
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_sql_uses_plugin_connector_and_format(tables: TableEnvironment, tmp_path: Path) -> None:
     options = f"'connector'='letters', 'path'='{tmp_path}/out', 'format'='shouted'"
     tables.execute_sql(f"CREATE TABLE box (a STRING) WITH ({options}, 'shouted.mark'='?')")

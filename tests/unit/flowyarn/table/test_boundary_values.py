@@ -31,7 +31,7 @@ EMPTY_RANGES = [
 NUMBERS = "(VALUES (6), (5), (4), (3), (2), (1)) AS v (n)"
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["(VALUES (6), (5), (4), (3), (2), (1)) AS v (n)"])
 @pytest.mark.parametrize("rows", [NUMBERS, f"(SELECT SUM(n) AS n FROM {NUMBERS} GROUP BY n % 4)"])
 def test_top_n_query_with_an_empty_row_number_range_returns_no_rows(rows: str) -> None:
     ranked = f"SELECT n, ROW_NUMBER() OVER (ORDER BY n) AS rn FROM {rows}"

@@ -109,6 +109,6 @@ def test_documented_connector_passes_its_checks(
         tests["test_lines_are_written_and_read_exactly_once"](directory, seed)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_documented_connector_and_format_work_in_sql(package: Path) -> None:
     run_page(PAGE, package, available=["flowyarn-lines"])

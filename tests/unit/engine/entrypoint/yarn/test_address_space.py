@@ -44,6 +44,7 @@ def delta_job(job_id: str) -> JobGraph:
     return JobGraph(job_id=job_id, coordinator_libraries_mib=300)
 
 
+@pytest.mark.extended(except_for=["datagen-*-300"])
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "sinks", "needed_mib"),

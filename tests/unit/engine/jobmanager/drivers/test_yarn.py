@@ -51,7 +51,7 @@ class Listener:
     def waits(self, reason: str) -> None: ...
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["a busy node notices late"])
 @pytest.mark.parametrize(
     ("answers", "explained"),
     [

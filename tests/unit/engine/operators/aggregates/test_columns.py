@@ -57,7 +57,7 @@ def test_batch_mode_aggregates_are_the_same_for_row_and_columnar_input(aggregate
     assert len(by_rows) == (4 if len(keys) == 1 else 12)
 
 
-@pytest.mark.slow(after=3)
+@pytest.mark.extended(except_for=["['sum']-300", "['sum']-5000", "['min']-300"])
 @pytest.mark.parametrize("keys", [300, 5000])
 @pytest.mark.parametrize("kinds", [["sum"], ["min"], ["avg"], ["count"], ["max", "avg"]], ids=str)
 def test_aggregates_of_skewed_keys_match_for_rows_and_columns(kinds, keys) -> None:

@@ -13,7 +13,7 @@ from flowyarn.datastream.transformations import FieldKey
 from flowyarn.testing import OperatorHarness, Script, check_operator
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @settings(max_examples=40, deadline=None)
 @given(
     records=st.lists(st.tuples(st.sampled_from("abc"), st.integers(-9, 9)), max_size=40),

@@ -76,8 +76,7 @@ def running(records: list[tuple[str, int]]) -> Iterator[tuple[str, list[int]]]:
         yield key, values[key]
 
 
-@pytest.mark.extended(except_every=3)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-('sum',)"])
 @pytest.mark.parametrize("kinds", [("sum",), ("min",), ("max",), KINDS], ids=str)
 @settings(max_examples=60)
 @given(case=extremes(), seed=st.integers(0, 999))
@@ -97,8 +96,7 @@ def test_running_aggregates_follow_java_overflow_rules_for_extreme_integers(
     ]
 
 
-@pytest.mark.extended(except_every=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-('sum',)"])
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @settings(max_examples=40)
 @given(case=extremes(), seed=st.integers(0, 999))
@@ -136,7 +134,7 @@ WINDOWS = {
 }
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["hashmap-evicted-('avg',)"])
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @pytest.mark.parametrize("windows", WINDOWS)
 @settings(max_examples=25)
@@ -309,8 +307,7 @@ VALUES: dict[str, tuple[Any, list[Any]]] = {
 }
 
 
-@pytest.mark.extended(except_every=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-None"])
 @pytest.mark.parametrize("windows", [None, "tumbling", "session"])
 @settings(max_examples=40)
 @given(data=st.data())

@@ -52,7 +52,7 @@ def expected(kind: str, field: int, records: list[tuple]) -> list[tuple]:
     return out
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @settings(max_examples=60, deadline=None)
 @given(
     records=st.lists(st.tuples(st.sampled_from("abc"), st.integers(-99, 99), FLOATS), max_size=40),
@@ -81,7 +81,7 @@ def test_aggregates_match_flink_for_rows_and_columns(records, kind, field, seed,
     assert [e.value for e in emitted if e.kind == "record"] == expected(kind, field, records)
 
 
-@pytest.mark.slow(after=2)
+@pytest.mark.extended(except_for=["hashmap-False-1-sum", "hashmap-False-1-min"])
 @pytest.mark.parametrize("kind", ["sum", "min", "max"])
 @pytest.mark.parametrize("field", [1, 2])
 @pytest.mark.parametrize("others", [False, True])
@@ -183,7 +183,7 @@ def test_summing_a_non_numeric_field_raises_an_error_that_names_the_aggregate() 
         harness.process_elements(("a", 1), ("a", None))
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-BigInteger-[7, -100000000000000-4"])
 @pytest.mark.parametrize("count", [4, running.COLUMN_ROWS_MIN])
 @pytest.mark.parametrize(
     "kind, values",

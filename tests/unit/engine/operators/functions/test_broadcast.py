@@ -31,6 +31,7 @@ class Keyed(KeyedBroadcastProcessFunction):
         yield timestamp, ctx.get_current_key(), sorted(ctx.get_broadcast_state(RULES).keys())
 
 
+@pytest.mark.extended(except_for=["hashmap"])
 @pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(

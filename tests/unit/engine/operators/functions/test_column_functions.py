@@ -65,7 +65,7 @@ MAPS = [
 ]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["map 0"])
 @pytest.mark.parametrize("index", range(len(MAPS)), ids=[f"map {i}" for i in range(len(MAPS))])
 @settings(max_examples=20, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
@@ -118,7 +118,7 @@ lines = st.lists(
 )
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["flat_map 0"])
 @pytest.mark.parametrize("index", range(len(FLAT_MAPS)), ids=[f"flat_map {i}" for i in range(6)])
 @settings(max_examples=30, deadline=None)
 @given(lines=lines, seed=st.integers(0, 500))
@@ -142,7 +142,7 @@ REDUCES = [
 ]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["reduce 0"])
 @pytest.mark.parametrize("index", range(len(REDUCES)), ids=[f"reduce {i}" for i in range(6)])
 @settings(max_examples=30, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
@@ -169,7 +169,7 @@ counts = st.lists(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=60, deadline=None)
 @given(records=counts, seed=st.integers(0, 500))
 def test_vectorized_integer_sums_match_row_results(records: list, seed: int) -> None:

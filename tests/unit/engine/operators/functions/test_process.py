@@ -75,7 +75,7 @@ class Everything(KeyedProcessFunction):
             self.count.clear()
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @settings(max_examples=50, deadline=None)
 @given(
     records=st.lists(
@@ -181,7 +181,18 @@ class Recent(KeyedProcessFunction):
         yield ctx.get_current_key(), "then", timestamp, self.spent.value()
 
 
-@pytest.mark.slow(after=13)
+@pytest.mark.extended(
+    except_for=[
+        "hashmap-0",
+        "hashmap-1",
+        "hashmap-2",
+        "hashmap-3",
+        "hashmap-4",
+        "hashmap-5",
+        "hashmap-6",
+        "hashmap-7",
+    ]
+)
 @pytest.mark.parametrize("seed", range(20))
 def test_batch_mode_matches_streaming_when_timers_are_set_to_fire_between_records(
     seed: int,
@@ -302,7 +313,7 @@ def test_tagged_side_output_tuples_are_separated_from_ordinary_tuples_in_a_large
         assert len(harness.records) == 1502 and len(harness.side_output("odd")) == 1501
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @settings(max_examples=25, deadline=None)
 @given(
     records=st.lists(

@@ -635,7 +635,7 @@ def late_records(harness):
     return late
 
 
-@pytest.mark.slow(after=8)
+@pytest.mark.extended(except_for=["0-*", "1-*", "2-*", "3-*"])
 @pytest.mark.parametrize("by_time", [False, True])
 @pytest.mark.parametrize("seed", range(40))
 def test_lake_table_source_emits_no_late_rows_however_files_are_assigned_to_readers(

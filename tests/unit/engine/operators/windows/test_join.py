@@ -38,7 +38,7 @@ def pair(left, right):
     return left, right
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @settings(max_examples=30, deadline=None)
 @given(records=two_streams, seed=st.integers(0, 500), sessions=st.booleans())
 def test_window_join_is_unaffected_by_batching(records, seed, sessions) -> None:
@@ -141,7 +141,7 @@ def test_interval_join_matches_nested_loop_join(records, bounds, open_) -> None:
         assert all(e.timestamp == e.value[4] for e in harness.emitted)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @settings(max_examples=30, deadline=None)
 @given(records=two_streams, bounds=BOUNDS, seed=st.integers(0, 500))
 def test_interval_join_is_unaffected_by_batching(records, bounds, seed) -> None:

@@ -133,8 +133,12 @@ CONTENTS = [
 ]
 
 
-@pytest.mark.extended(after=2, except_every=5)
-@pytest.mark.slow(after=2)
+@pytest.mark.extended(
+    except_for=[
+        "hashmap-0-TumblingEventTimeWindows(10, 0)",
+        "hashmap-0-TumblingEventTimeWindows(10, 3)",
+    ]
+)
 @pytest.mark.parametrize("assigner", ASSIGNERS, ids=repr)
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
 @settings(max_examples=6, deadline=None)  # per combination of assigner, contents and backend
@@ -158,7 +162,7 @@ class Plainly(EventTimeTrigger):
     """A subclass of the default trigger that forces the general window implementation."""
 
 
-@pytest.mark.extended(except_every=5)
+@pytest.mark.extended(except_for=["hashmap-0-TumblingEventTimeWindows(10, 0)"])
 @pytest.mark.parametrize("assigner", ASSIGNERS[:3], ids=repr)
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
 @settings(max_examples=5, deadline=None)  # per combination; there are 60
@@ -170,8 +174,7 @@ def test_optimized_time_windows_give_the_same_results_as_the_generic_window_oper
     check_general_way(assigner, CONTENTS[contents], records, lateness, columns)
 
 
-@pytest.mark.extended(except_every=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-None"])
 @pytest.mark.parametrize("function", [None, Listed(), Described()])
 @settings(max_examples=20, deadline=None)
 @given(records=events, lateness=st.sampled_from([0, 6]))
@@ -209,8 +212,7 @@ def check_general_way(assigner, contents, records, lateness, columns) -> None:
     assert answers[0] == answers[1]
 
 
-@pytest.mark.extended(except_every=3)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-sum"])
 @pytest.mark.parametrize("kind", ["sum", "max", "min_by", "max_by", "several"])
 @settings(max_examples=25, deadline=None)
 @given(
@@ -260,7 +262,7 @@ def test_columnar_windows_emit_columns_without_materializing_rows(monkeypatch) -
         assert all(batch.has_columns for batch in emitted) == in_memory
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 def test_vectorized_window_aggregation_frees_the_keys_of_expired_windows() -> None:
     kind = Types.TUPLE([Types.LONG(), Types.LONG()])
     aggregation = (FieldAggregate(kind="sum", field=1),)
@@ -280,7 +282,7 @@ def test_vectorized_window_aggregation_frees_the_keys_of_expired_windows() -> No
         assert len(harness.records) == 20_000 and {n for _, n in harness.records} == {2}
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 def test_built_in_float_aggregates_match_for_columns_and_rows() -> None:
     rng = random.Random(5)
     kind = Types.TUPLE([Types.STRING(), Types.DOUBLE(), Types.INT()])
@@ -306,7 +308,7 @@ def test_built_in_float_aggregates_match_for_columns_and_rows() -> None:
             assert answers[0] == answers[1] and len(answers[0]) > 50
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow(except_for=["hashmap"])
 @settings(max_examples=40, deadline=None)
 @given(records=events)
 def test_tumbling_windows_assign_each_record_once(records) -> None:
@@ -323,7 +325,7 @@ def test_tumbling_windows_assign_each_record_once(records) -> None:
     assert totals == dict(expected)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "assigner", [ASSIGNERS[3], EventTimeSessionWindows.with_dynamic_gap(lambda _: 7)]
 )
@@ -428,7 +430,7 @@ def test_session_windows_reject_per_window_state() -> None:
         harness.process_watermark(100)
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-"])
 @settings(max_examples=20, deadline=None)
 @given(
     records=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 9)), max_size=30),
@@ -729,7 +731,7 @@ def test_event_time_windows_reject_record_without_timestamp() -> None:
         harness.process_element(("a", 1))
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap-None"])
 @pytest.mark.parametrize("aggregation", [None, add, Sum(), (FieldAggregate(kind="sum", field=1),)])
 @settings(max_examples=20, deadline=None)
 @given(records=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 9)), max_size=30))
@@ -882,11 +884,10 @@ class PlainCount(CountTrigger):
     """Behaves like `CountTrigger`, but forces the general window implementation."""
 
 
-@pytest.mark.extended(except_every=3)
+@pytest.mark.extended
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize("assigner", [*ASSIGNERS, CountTumblingWindowAssigner.of(3)], ids=repr)
 @pytest.mark.parametrize("spec", CONTENTS, ids=lambda spec: "-".join(spec))
-@pytest.mark.slow
 def test_window_state_can_be_restored_across_generic_and_optimized_window_operators(
     backend, assigner, spec
 ) -> None:

@@ -46,7 +46,7 @@ def make_package(directory, version, code):
         wheel.writestr(f"{about}/RECORD", "")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_requirements_are_installed_once(tmp_path, packages, capfd):
     def install():
         file = str(tmp_path / "requirements.txt")
@@ -73,7 +73,7 @@ def test_modules_installed_from_requirements_are_not_shipped_as_user_code(
     monkeypatch.delitem(sys.modules, "flowtest")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_pip_failure_is_reported_and_not_cached(tmp_path, packages, cache):
     (tmp_path / "requirements.txt").write_text("flowtest==2.0\n")
     file = str(tmp_path / "requirements.txt")
@@ -105,7 +105,7 @@ def test_included_requirements_files_are_inlined(tmp_path):
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_constraints_are_shipped_with_requirements(tmp_path, packages):
     make_package(packages, "2.0", "x = 43")
     (tmp_path / "requirements.txt").write_text("-c versions.txt  # ours\nflowtest\n")

@@ -31,7 +31,7 @@ def balance(records):
     return {row: count for row, count in rows.items() if count}
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["0-exact marks"])
 @pytest.mark.parametrize("exact", [True, False], ids=["exact marks", "positions and corrections"])
 @pytest.mark.parametrize("seed", range(8))
 def test_changelog_converges_to_the_source_table_despite_concurrent_writes_and_failures(

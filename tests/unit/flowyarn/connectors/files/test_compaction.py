@@ -145,7 +145,7 @@ class Disk:
         return result
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["disk"])
 @pytest.mark.parametrize("where", ["disk", "object store"])
 def test_compaction_recovers_from_crash_at_any_point(tmp_path, writer_context, monkeypatch, where):
     import fsspec

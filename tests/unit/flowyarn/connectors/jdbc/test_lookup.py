@@ -130,7 +130,7 @@ def test_legacy_cache_options_are_not_ignored_silently(
     assert ("Ignoring 'lookup.cache.max-rows'" in caplog.text) == (kind == "PARTIAL")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_lookup_finds_a_row_that_the_sink_has_written(path: Path, lookup: Lookups) -> None:
     tables = TableEnvironment.create()
     tables.execute_sql(f"""CREATE TABLE people ({COLUMNS}) WITH (

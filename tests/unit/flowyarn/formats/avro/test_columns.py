@@ -54,7 +54,7 @@ def declined_indexes(kind: DataType, schema: Any, bodies: list[bytes]) -> list[i
     return decoded[1]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["0"])
 @pytest.mark.parametrize("first_seed", range(0, 1000, 40))
 def test_columns_equal_rows_for_random_schemas_and_damaged_messages(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 40):

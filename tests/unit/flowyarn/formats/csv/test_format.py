@@ -211,7 +211,7 @@ def test_files_with_quotes_are_not_split(tmp_path, drive, monkeypatch):
 FIELDS = st.text(st.sampled_from('ab,"\n\\'), max_size=6)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(
     max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )

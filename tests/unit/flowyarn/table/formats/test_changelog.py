@@ -132,7 +132,7 @@ def subjects(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     return schemas
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["", "schema-registry."])
 def test_debezium_avro_round_trips(subjects: dict[str, Any], prefix: str) -> None:
     form = message_format(FormatDescriptor("debezium-avro-confluent"))

@@ -99,7 +99,7 @@ def test_expression_examples_return_documented_results(tables):
             assert Example(example.sql, ("NULL" if value is None else value,)) == example
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_query_examples_return_documented_results(tables):
     examples = [example for example in EXAMPLES if example.rows and not example.is_expression]
     queries = []

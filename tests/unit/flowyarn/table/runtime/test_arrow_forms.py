@@ -163,7 +163,7 @@ def bound(sql: str) -> Expression:
     return binder.bind(parse_expression(sql))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_arrow_forms_match_row_implementations(monkeypatch: pytest.MonkeyPatch) -> None:
     registered = [form for candidates in forms().values() for form in candidates]
     exercised: set[Form | str] = set()

@@ -85,7 +85,7 @@ def outcome(make) -> str:
         return type(error).__name__
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=60, deadline=None)
 @given(rows=rows)
 def test_vectorized_evaluation_matches_row_evaluation(rows: list[tuple]) -> None:

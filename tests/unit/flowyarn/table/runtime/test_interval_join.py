@@ -24,7 +24,7 @@ def joined(kind: str, condition: str) -> StepwiseQuery:
     return StepwiseQuery(sql, {})
 
 
-@pytest.mark.slow(after=4)
+@pytest.mark.extended(except_for=["b.p BETWEEN a.p -*"])
 @pytest.mark.parametrize("kind", ["INNER", "LEFT", "RIGHT", "FULL"])
 @pytest.mark.parametrize("condition", BOUNDS)
 def test_proctime_interval_join_matches_by_arrival_across_restores(

@@ -49,7 +49,7 @@ def test_different_values_have_different_key_encodings() -> None:
     assert len({encode_key(canonical(value)) for value in values}) == len(values)
 
 
-@pytest.mark.slow(after=4)
+@pytest.mark.slow(except_for=["tumble-*", "session-*"])
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize(
     "sql",
@@ -91,7 +91,7 @@ def test_top_n_removes_row_with_equal_values() -> None:
     assert query.changes and not materialized(query.changes)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_aggregates_accept_nested_values() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     result = tables.execute_sql(
@@ -108,7 +108,7 @@ def test_collect_rejects_arrays() -> None:
         tables.sql_query("SELECT COLLECT(ROW(v, ARRAY[v])) FROM (VALUES 1) AS t(v)")
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended(except_for=["1"])
 @pytest.mark.parametrize("seed", [1, *[pytest.param(n, marks=pytest.mark.slow) for n in (2, 3, 4)]])
 def test_random_queries_on_nested_types(seed: int) -> None:
     assert [text for _, text in nested_types.differences(seed, 7) if text] == []

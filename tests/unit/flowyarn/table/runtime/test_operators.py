@@ -141,7 +141,7 @@ AGGREGATES = "COUNT(*), COUNT(v), SUM(v), MIN(v), MAX(v), AVG(v), COUNT(DISTINCT
 GROUPED = [(128, "hashmap"), (1, "hashmap"), (1, "rocksdb")]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["128-hashmap"])
 @pytest.mark.parametrize(("together_min", "backend"), GROUPED)
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -170,7 +170,7 @@ def test_group_aggregate_matches_reference_result(
     assert table_of(emitted) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(records=records, each=st.integers(1, 9))
 def test_group_aggregate_result_is_the_same_for_rows_and_columns(
@@ -221,7 +221,7 @@ def left(script: Script) -> list[tuple[Any, ...]]:
     return [value for kind, value, _, _ in script.steps if kind == "record"]
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "name"),
     [
@@ -266,7 +266,7 @@ def stringified_table(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     return table_of([Emitted("record", row) for row in rows])
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["hashmap"])
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @settings(max_examples=10, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -310,7 +310,7 @@ def test_nan_sorts_as_greatest_value(
     )
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["JOIN"])
 @pytest.mark.parametrize("kind", ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"])
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -355,8 +355,7 @@ WINDOWS = {
 }
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", list(WINDOWS))
 @settings(max_examples=40, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -407,8 +406,7 @@ IN_WINDOWS = "SELECT * FROM TABLE(TUMBLE(TABLE {}, DESCRIPTOR(ts), INTERVAL '5' 
 SAME_WINDOW = "x.window_start = y.window_start AND x.window_end = y.window_end"
 
 
-@pytest.mark.extended(except_every=2)
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["-hashmap"])
 @pytest.mark.parametrize(
     ("kind", "backend"),
     [
@@ -463,7 +461,7 @@ def rows_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     return Counter([element.value for element in emitted if element.kind == "record"])
 
 
-@pytest.mark.slow(after=1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "name"),
     [
@@ -500,7 +498,7 @@ def test_event_time_operators_are_independent_of_batching(
     check_operator(make, as_given(new_rows(in_time), make), seed, compare=rows_of)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=40, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
 def test_interval_join_emits_pairs_within_bounds(records: list[tuple[Any, ...]], seed: int) -> None:

@@ -494,7 +494,18 @@ def kernel_results(calls, rows):
     return aggregator.results(group)
 
 
-@pytest.mark.slow(after=10)
+@pytest.mark.extended(
+    except_for=[
+        "TINYINT",
+        "SMALLINT",
+        "INT",
+        "BIGINT",
+        "DECIMAL(2, 2)",
+        "DECIMAL(4, 1)",
+        "DECIMAL(9, 0)",
+        "DECIMAL(15, 2)",
+    ]
+)
 @cases(ALL_TYPES)
 def test_aggregates_match_kernels_in_one_and_two_phases(database, data_type, values):
     # Floating-point sums depend on the order of more than two values.

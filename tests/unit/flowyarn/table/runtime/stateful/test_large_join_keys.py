@@ -61,6 +61,7 @@ CASES: Final[dict[str, Callable[[int], tuple[RegularJoin, Iterable[Step]]]]] = {
 }
 
 
+@pytest.mark.extended(except_for=["one to many-hashmap"])
 @pytest.mark.slow
 @pytest.mark.parametrize("backend", _BACKENDS)
 @pytest.mark.parametrize("name", CASES)
@@ -68,7 +69,7 @@ def test_join_work_is_linear(name: str, backend: str, tmp_path: Path) -> None:
     assert_linear(CASES[name], backend, tmp_path, rows=300)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("backend", _BACKENDS)
 def test_join_work_is_linear_while_rows_expire(
     backend: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

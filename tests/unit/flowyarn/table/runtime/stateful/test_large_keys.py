@@ -171,8 +171,8 @@ def stored_entries(harness: OperatorHarness) -> int:
     return sum(len(entries) for _, entries in table.items()) if table else 0
 
 
+@pytest.mark.extended(except_for=["window join-hashmap"])
 @pytest.mark.slow
-@pytest.mark.extended(after=10)
 @BACKENDS
 @pytest.mark.parametrize("name", CASES)
 def test_work_grows_with_the_rows(name: str, backend: str, tmp_path: Path) -> None:
@@ -182,8 +182,8 @@ def test_work_grows_with_the_rows(name: str, backend: str, tmp_path: Path) -> No
     assert_linear(CASES[name], backend, tmp_path, rows)
 
 
+@pytest.mark.extended(except_for=["count distinct"])
 @pytest.mark.slow
-@pytest.mark.extended(after=6)
 @pytest.mark.parametrize("name", CASES)
 def test_inline_state_is_converted_and_restores_on_the_other_backend(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

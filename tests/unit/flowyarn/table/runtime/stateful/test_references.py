@@ -440,8 +440,8 @@ CASES: Final[dict[str, Callable[[Draws], Case]]] = {
 }
 
 
-@pytest.mark.extended(after=2 * len(CASES))
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["0-*", "1-*"])
+@pytest.mark.slow(except_for=["0-group_aggregation"])
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_operator_agrees_with_reference(

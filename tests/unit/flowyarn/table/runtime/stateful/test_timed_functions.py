@@ -184,8 +184,8 @@ CASES: Final[dict[str, Callable[[Draws], Case]]] = {
 }
 
 
-@pytest.mark.extended(after=3 * len(CASES))
-@pytest.mark.slow(after=1)
+@pytest.mark.extended(except_for=["0-*", "1-*", "2-*"])
+@pytest.mark.slow(except_for=["0-over_rows"])
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_timed_function_agrees_with_reference(
@@ -254,7 +254,13 @@ def hot_key(inputs: int, rows: int, pattern: str) -> Iterator[Step]:
             yield start // 2
 
 
-@pytest.mark.extended(after=3)
+@pytest.mark.extended(
+    except_for=[
+        "rocksdb-lagging-over_range",
+        "rocksdb-lagging-outer_interval_join",
+        "rocksdb-lagging-temporal_join",
+    ]
+)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FUNCTIONS)
 @pytest.mark.parametrize("pattern", ["lagging", "ties", "stragglers"])

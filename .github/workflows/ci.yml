@@ -44,8 +44,4 @@ jobs:
       options: --init --privileged --shm-size=2g
     steps:
       - uses: actions/checkout@v5
-      # The tests of the Hadoop versions and of an old glibc are skipped without micromamba.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
       - run: scripts/test --all --skip core

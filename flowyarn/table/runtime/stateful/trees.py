@@ -79,9 +79,11 @@ class Leaf:
     values: list[Any]
 
     def stored(self) -> tuple[list[Any], ...]:
+        """Return the node in its state layout, without copying its lists."""
         return self.keys, self.values, []
 
     def sliced(self, part: slice) -> Leaf:
+        """Return a new leaf with a range of the entries."""
         return Leaf(self.keys[part], self.values[part])
 
 
@@ -101,9 +103,11 @@ class Inner:
     starts: list[int] | None = None
 
     def stored(self) -> tuple[list[Any], ...]:
+        """Return the node in its state layout, without copying its lists."""
         return self.keys, self.pages, self.sizes
 
     def sliced(self, part: slice) -> Inner:
+        """Return a new node with a range of the children."""
         return Inner(self.keys[part], self.pages[part], self.sizes[part])
 
     def replace(self, part: slice, other: Inner) -> None:

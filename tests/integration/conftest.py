@@ -45,8 +45,9 @@ def start_cluster() -> Iterator[Callable[..., StandaloneCluster]]:
     yield from _starter()
 
 
-@pytest.fixture(scope="session")
-def _cluster_of_worker() -> Iterator[StandaloneCluster]:
+# Not for the whole session, because other modules assert that pytest has no child processes.
+@pytest.fixture(scope="module")
+def _default_cluster() -> Iterator[StandaloneCluster]:
     cluster = StandaloneCluster(task_managers=1, slots=3)
     yield cluster
     cluster.stop()
@@ -54,15 +55,15 @@ def _cluster_of_worker() -> Iterator[StandaloneCluster]:
 
 @pytest.fixture
 def shared_cluster(
-    _cluster_of_worker: StandaloneCluster, monkeypatch: pytest.MonkeyPatch
+    _default_cluster: StandaloneCluster, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[StandaloneCluster]:
-    """A cluster with three free slots and default options, which lists earlier tests' jobs.
+    """A cluster with three free slots and default options, which a module's tests share.
 
     A test that kills the JobManager or the TaskManager must use `start_cluster` instead.
     """
-    monkeypatch.setenv("FLOW_CONF_DIR", str(_cluster_of_worker.directory / "conf"))
-    rest = connect(_cluster_of_worker.client_options)
-    yield _cluster_of_worker
+    monkeypatch.setenv("FLOW_CONF_DIR", str(_default_cluster.directory / "conf"))
+    rest = connect(_default_cluster.client_options)
+    yield _default_cluster
     for job in rest.get("/jobs/overview")["jobs"]:
         if job["end-time"] < 0:
             with suppress(FlowyarnError):  # the job can end in the meantime

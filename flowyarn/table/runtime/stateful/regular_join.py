@@ -21,8 +21,9 @@ insert-only inner equi-join then keeps only the order of each row's matches.
 
 **TTL.** Rows expire without output, and remain in the numbers of matches of the other rows. A
 retraction is *unknown* if its row is not stored. As in Flink, it still retracts its joined rows.
-A currently padded other row has none. It decrements a number of matches only if that number
-includes an expired row. A row with 5 matches, of which 3 are stored, has 2 *expired matches*.
+A currently padded other row has none. The retraction decrements a number of matches only if that
+number includes an expired row. A row with 5 matches, of which 3 are
+stored, has 2 *expired matches*.
 
 **Cache.** Counting a row's expired matches scans its key in the opposite input. `_expired_cache`
 retains the results of long scans in memory. A cached number is exact until the first scanned row

@@ -395,7 +395,7 @@ class IntervalJoin(TimedJoin):
 class _Keys:
     """The state of a mini-batch's keys as arrays, which is cheaper than a `KeyState` per key.
 
-    One array has the lists of both inputs, so that each step runs once for all rows. A *list ID* is
+    One array has the lists of both inputs, so each phase runs once for all rows. A *list ID* is
     an index into that array. For the keys a, b and c:
 
         list ID   0        1        2        3         4         5
@@ -455,7 +455,7 @@ class _Keys:
     def _search(self, ranges: _Ranges) -> _Slices:
         """Read ranges that are sorted by list, and then by `until_ms`.
 
-        One slice spans all ranges of a list, unless it has so many rows that searching is faster.
+        One slice spans all ranges of a list, unless a search per range is faster than reading it.
         """
         # The ranges from `begin` to `end` belong to one list.
         begins = np.flatnonzero(changes_in(ranges.list_ids))

@@ -2,7 +2,7 @@ r"""Top-N, deduplication and LIMIT, which correspond to Flink's rank functions.
 
 Each key has a *ranking*, which is a list of its rows in rank order. Rank 1 is at index 0. A row is
 packed into `bytes` that start with its *sort key*, whose byte order is the order of ORDER BY. Each
-sort key ends with a zero byte and is no prefix of another. `bisect` therefore finds the *ties*,
+sort key ends with a zero byte and is not a prefix of another. `bisect` thus finds the *ties*,
 which are the rows with one sort key, without decoding a row:
 
 >>> ranked, key = [b"a\0ann", b"b\0zoe", b"b\0bob", b"c\0cy"], b"b\0"

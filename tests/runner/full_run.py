@@ -17,11 +17,12 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass
 from itertools import groupby
 from pathlib import Path
+from types import FrameType
 
 from tests.runner.parts import EXPECTED_SKIPS, PARTS
 from tests.runner.reports import read_cases
@@ -139,28 +140,60 @@ def _run_part(name: str, commit: str, clone: Path, interpreter: str, results: Pa
 
 def _run_with_log(command: Sequence[str], cwd: Path, environ: dict[str, str], path: Path) -> int:
     """Run a command, copy its output to the terminal and to `path`, and return its exit code."""
-    process = subprocess.Popen(
-        command,
-        cwd=cwd,
-        env=environ,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        start_new_session=True,
-    )
-    assert process.stdout is not None
+    with path.open("wb", buffering=0) as log, ExitStack() as cleanup:
+        # An exception inside `Popen` would leave a running command whose pid is unknown.
+        with _signals_deferred():
+            process = subprocess.Popen(
+                command,
+                cwd=cwd,
+                env=environ,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+            cleanup.callback(_stop, process)
+        assert process.stdout is not None
+        while chunk := os.read(process.stdout.fileno(), 1 << 16):
+            log.write(chunk)
+            sys.stdout.buffer.write(chunk)
+            sys.stdout.flush()
+        return process.wait()
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    """Stop an interrupted command and its servers, so that their clone can be deleted."""
+    if process.returncode is None:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGTERM)
+    process.communicate()
+
+
+def _handle_signals(handler: Callable[[int, FrameType | None], object]) -> None:
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:  # respect nohup
+            signal.signal(number, handler)
+
+
+def _exit_on_signal(number: int, _: FrameType | None) -> None:
+    _handle_signals(lambda *_: None)  # a second signal must not interrupt the cleanup
+    sys.exit(128 + number)
+
+
+@contextmanager
+def _signals_deferred() -> Iterator[None]:
+    """Delay the exit after a signal until the end of the block.
+
+    A signal mask would do the same, but child processes would inherit it.
+    """
+    signals: list[int] = []
+    _handle_signals(lambda number, _: signals.append(number))
     try:
-        with path.open("wb", buffering=0) as log:
-            while chunk := os.read(process.stdout.fileno(), 1 << 16):
-                log.write(chunk)
-                sys.stdout.buffer.write(chunk)
-                sys.stdout.flush()
-    except BaseException:
-        # The servers must stop before their clone is deleted.
-        os.killpg(process.pid, signal.SIGTERM)
-        process.communicate()
-        raise
-    return process.wait()
+        yield
+    finally:
+        _handle_signals(_exit_on_signal)
+        if signals:
+            _exit_on_signal(signals[0], None)
 
 
 def _latest_results(results: Path, name: str) -> dict[str, Result]:
@@ -194,7 +227,5 @@ def _output(*command: str) -> str:
 
 
 if __name__ == "__main__":
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:  # respect nohup
-            signal.signal(number, lambda number, _: sys.exit(128 + number))
+    _handle_signals(_exit_on_signal)
     sys.exit(main(sys.argv[1:]))

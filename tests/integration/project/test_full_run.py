@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 from pathlib import Path
+from subprocess import PIPE
 
 import psutil
 import pytest
@@ -24,6 +25,18 @@ mkdir -p build/test-reports
 echo '<a><testcase classname="m" name="t">{outcome}</testcase></a>' > build/test-reports/unit.xml
 {end}
 """
+#: Keeps the runner inside `Popen` until its standard input is closed, as a busy machine might.
+SLOW_POPEN = """
+import subprocess, sys
+
+class Popen(subprocess.Popen):
+    def __init__(self, command, **options):
+        super().__init__(command, **options)
+        if command == [".ci/run"]:
+            sys.stdin.read()
+
+subprocess.Popen = Popen
+"""
 
 
 class Repository:
@@ -41,6 +54,9 @@ class Repository:
         for name in (".ci/run", "scripts/test"):
             self._write(name, TEST_COMMAND.format(outcome=outcome, end=end))
 
+    def delay_popen(self) -> None:
+        self._write("tests/runner/__init__.py", SLOW_POPEN)
+
     def commit(self, outcome: str = "", end: str = "") -> str:
         self.edit_tests(outcome, end)
         self._git("add", ".")
@@ -50,7 +66,7 @@ class Repository:
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         self._calls.write_text("")
         command = [self._root / "scripts/full-test", *arguments]
-        return subprocess.Popen(command, env=self._environ, stdout=subprocess.PIPE, text=True)
+        return subprocess.Popen(command, env=self._environ, stdin=PIPE, stdout=PIPE, text=True)
 
     def run(self, *arguments: str) -> tuple[int, str]:
         process = self.start(*arguments)
@@ -111,7 +127,12 @@ def test_result_belongs_to_the_commit(
 
 
 @pytest.mark.slow
-def test_interrupted_part_leaves_no_result_process_or_clone(repository: Repository) -> None:
+@pytest.mark.parametrize("moment", ["starting", "running"])
+def test_interrupted_part_leaves_no_result_process_or_clone(
+    repository: Repository, moment: str
+) -> None:
+    if moment == "starting":
+        repository.delay_popen()
     repository.commit(end=f"exec sleep {HOUR_S}")
     process = repository.start("ci")
     await_condition(repository.calls)

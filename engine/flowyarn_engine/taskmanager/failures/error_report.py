@@ -118,8 +118,8 @@ def _is_missing_pickled_attribute(error: BaseException) -> bool:
 def _import_hint(error: BaseException) -> str:
     """Return the hint for an import failure."""
     # Unpickling failed on a class defined in the user's main script. That script is not `__main__`
-    # in a task's process.
-    if "module '__main__'" in _text(error):
+    # in a task's process. A process that was started with `-m` reports the module's real name.
+    if any(name in _text(error) for name in ("module '__main__'", repr(sys.modules["__main__"]))):
         return "move it to a module that the program imports, or create it in open()"
     restart_hint = "restart the job, from its last checkpoint if it has one (`flow run -s`)"
     if f"{flowyarn.__name__}." in _text(error) or f"{flowyarn_engine.__name__}." in _text(error):

@@ -3,6 +3,9 @@ from __future__ import annotations
 import importlib
 import pickle
 import re
+import sys
+from importlib.util import find_spec
+from types import ModuleType
 
 import pytest
 
@@ -188,6 +191,16 @@ def test_unpickling_a_missing_class_or_function_suppresses_restarts(
 ) -> None:
     failure = failure_of(raised(pickle.loads, pickled))
     assert failure.hint.startswith(hint) and failure.suppresses_restarts
+
+
+def test_missing_class_of_the_main_script_is_recognized_in_a_slot_process(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    main = ModuleType("__main__")
+    main.__spec__ = find_spec("flowyarn_engine.taskmanager.process.zygote")  # as with `python -m`
+    monkeypatch.setitem(sys.modules, "__main__", main)
+    failure = failure_of(raised(pickle.loads, b"c__main__\ngone\n."))
+    assert failure.hint.startswith("move it to a module that the program imports")
 
 
 def test_non_utf8_text_is_escaped() -> None:

@@ -42,9 +42,12 @@ _ALTERNATIVES: Final = {
         "use CREATE TABLE t (...) WITH ('connector' = 'kafka', 'topic' = '...', "
         "'properties.bootstrap.servers' = '...', 'format' = 'json')"
     ),
-    r"table\.descriptors\.(FileSystem|Csv|OldCsv)": (
+    r"table\.descriptors\.(FileSystem|Csv)": (
         "use CREATE TABLE t (...) WITH ('connector' = 'filesystem', 'path' = '...', "
         "'format' = 'csv')"
+    ),
+    r"table\.descriptors\.OldCsv": (
+        "use CREATE TABLE t (...) WITH ('connector' = 'old-csv', 'path' = '...')"
     ),
     r"table\.descriptors\.Json": (
         "use CREATE TABLE t (...) WITH ('connector' = '...', 'format' = 'json')"
@@ -81,6 +84,18 @@ def no_attribute(module: str, name: str) -> NoReturn:
     if message is not None:
         raise ImportError(message)
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
+
+
+def explain_name_error(error: NameError) -> str | None:
+    """Return the reason that `from pyflink.table.descriptors import *` did not define a name."""
+    module = "flowyarn.table.descriptors"
+    trace = error.__traceback__
+    while trace and trace.tb_next:
+        trace = trace.tb_next
+    # `Descriptor` is a base class, which programs import only through `*`.
+    if trace and getattr(trace.tb_frame.f_globals.get("Descriptor"), "__module__", None) == module:
+        return _suggest_alternative(f"{module}.{error.name}")
+    return None
 
 
 def explanation(name: str) -> str | None:

@@ -90,6 +90,8 @@ def program_traceback(error: BaseException) -> str:
             "flowyarn"
         )
         text += " instead of pyflink (the names are the same)"
+    if isinstance(error, NameError) and (reason := missing_modules.explain_name_error(error)):
+        text += f"\nHint: {reason}"
     return text
 
 

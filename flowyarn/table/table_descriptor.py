@@ -7,6 +7,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from flowyarn.common.config_options import ConfigOption, format_value
+from flowyarn.errors import check_argument
 from flowyarn.table.connector_options import option_value
 from flowyarn.table.schema import Schema
 
@@ -136,6 +137,8 @@ class TableDescriptor:
 
         def schema(self, schema: Schema) -> TableDescriptor.Builder:
             """Set the table's schema."""
+            hint = "create the schema with flowyarn.table.Schema.new_builder()"
+            check_argument(schema, Schema, type(None), hint=hint)
             self._descriptor = replace(self._descriptor, schema=schema)
             return self
 

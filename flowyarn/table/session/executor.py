@@ -15,6 +15,7 @@ from flowyarn.datastream.stream_execution_environment import ignored_option_reas
 from flowyarn.errors import ConfigurationError, ProgramError, SqlError
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.system.read_only import read_only_scope
+from flowyarn.table.alternatives import alternative_to
 from flowyarn.table.binder.builder import project
 from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.connector_options import all_options, check_options, warn_no_effect
@@ -223,13 +224,12 @@ class StatementExecutor:
             fields = self._relation(node.query).fields
             columns = tuple([Column(column.name, column.data_type) for column in fields])
         options = translate_old_csv_options(options)
-        if "connector.type" in options:
-            raise self._text.error(
-                "the option 'connector.type' was removed",
-                node.position,
-                f"use WITH ('connector' = {options['connector.type']!r}, ...) and the options in "
-                "docs/reference/connector-options.md, such as 'format' instead of 'format.type'",
+        if (old_type := options.get("connector.type")) is not None:
+            hint = alternative_to("connector", old_type) or (
+                f"use WITH ('connector' = {old_type!r}, ...) and the options in "
+                "docs/reference/connector-options.md, such as 'format' instead of 'format.type'"
             )
+            raise self._text.error("the option 'connector.type' was removed", node.position, hint)
         connector = options.pop("connector", default_connector)
         if connector is None:
             raise self._text.error(

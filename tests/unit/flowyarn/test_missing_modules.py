@@ -39,7 +39,7 @@ def test_import_of_unsupported_pyflink_module_is_explained(line: str, message: s
         ("table.descriptors", "Kafka", "'connector' = 'kafka'"),
         ("table.descriptors", "FileSystem", "'connector' = 'filesystem'"),
         ("table.descriptors", "Csv", "'format' = 'csv'"),
-        ("table.descriptors", "OldCsv", "'format' = 'csv'"),
+        ("table.descriptors", "OldCsv", "'connector' = 'old-csv'"),
         ("table.descriptors", "Json", "'format' = 'json'"),
         ("table.descriptors", "ConnectorDescriptor", "CREATE TABLE"),
         ("table.descriptors", "CustomConnectorDescriptor", "CREATE TABLE"),

@@ -13,7 +13,8 @@ import pytest
 from deadline import DEADLINE_S
 
 from flowyarn.errors import ProgramError, SqlError
-from flowyarn.table import DataTypes, StreamTableEnvironment, Table
+from flowyarn.system.error_text import program_traceback
+from flowyarn.table import DataTypes, StreamTableEnvironment, Table, TableDescriptor
 from flowyarn.table.descriptors import Rowtime, Schema
 from flowyarn.table.expressions import call, col, lit
 from flowyarn.table.udf import udf
@@ -102,19 +103,41 @@ def test_connect_error_shows_create_table(tables: StreamTableEnvironment) -> Non
         tables.connect(None)
 
 
-def test_connector_type_error_shows_current_options(tables: StreamTableEnvironment) -> None:
-    with pytest.raises(SqlError, match="(?s)'connector.type' was removed.*'connector' = 'kafka'"):
+@pytest.mark.parametrize(
+    ("connector", "hint"),
+    [
+        ("kafka", "'connector' = 'kafka'"),
+        ("elasticsearch", "'connector' = 'elasticsearch-7'"),
+        ("hbase", "use the jdbc connector"),
+    ],
+)
+def test_connector_type_error_shows_current_options(
+    tables: StreamTableEnvironment, connector: str, hint: str
+) -> None:
+    with pytest.raises(SqlError, match=f"(?s)'connector.type' was removed.*{hint}"):
         tables.execute_sql(
-            "CREATE TABLE t (a INT) WITH ('connector.type' = 'kafka', 'format.type' = 'csv')"
+            f"CREATE TABLE t (a INT) WITH ('connector.type' = '{connector}', 'format.type' = 'csv')"
         )
 
 
-def test_descriptor_import_from_pyflink_shows_create_table(tmp_path: Path) -> None:
+@pytest.mark.parametrize("names", ["Schema, Kafka", "*"], ids=["named", "star"])
+def test_descriptor_import_from_pyflink_shows_create_table(tmp_path: Path, names: str) -> None:
     program = tmp_path / "job.py"
-    program.write_text("from pyflink.table.descriptors import Schema, Kafka")
+    program.write_text(f"from pyflink.table.descriptors import {names}\nSchema()\nKafka()")
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local", str(program)]
     result = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S)
     assert "CREATE TABLE t (...) WITH ('connector' = 'kafka'" in result.stderr
+
+
+def test_undefined_name_gets_no_hint_without_the_import_of_descriptors() -> None:
+    with pytest.raises(NameError) as raised:
+        exec("Kafka()", {})
+    assert "Hint" not in program_traceback(raised.value)
+
+
+def test_table_descriptor_rejects_the_schema_descriptor() -> None:
+    with pytest.raises(ProgramError, match=r"(?s)not a Schema.*Schema\.new_builder"):
+        TableDescriptor.for_connector("datagen").schema(Schema())  # type: ignore[arg-type]
 
 
 def test_schema_descriptor_returns_flink_properties() -> None:

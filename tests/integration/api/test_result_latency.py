@@ -88,6 +88,7 @@ def behind_many(numbers: DataStream, results: Results) -> DataStream:
 
 
 GIVING = [mapped, flat_mapped, processed, processed_by_key, behind_many]
+IN_TWO_SLOTS = [mapped, processed_by_key]
 
 
 @pytest.mark.extended(except_for=["mapped-chained"])
@@ -96,7 +97,7 @@ GIVING = [mapped, flat_mapped, processed, processed_by_key, behind_many]
     [
         *[pytest.param(give, 0, id=f"{give.__name__}-chained") for give in GIVING],
         *[pytest.param(give, 1, id=f"{give.__name__}-exchanged") for give in GIVING],
-        *[pytest.param(give, 2, id=f"{give.__name__}-2-slots") for give in GIVING[::3]],
+        *[pytest.param(give, 2, id=f"{give.__name__}-2-slots") for give in IN_TWO_SLOTS],
     ],
 )
 def test_earlier_results_reach_the_sink_while_user_function_blocks_on_a_later_record(

@@ -51,27 +51,27 @@ def script(records: list[Any]) -> Script:
     return events
 
 
-MAPS = [
-    lambda r: (r[0], r[2] * 1.8 + 32.0),
-    lambda r: r[1] // 2,
-    lambda r: (r[0], r[1] + 1 if r[1] > LIMIT else 0, r[1] > 0 and r[2] > 0.5),
-    lambda r: r[0] + "!",
-    lambda r: (r[2], r[0], r[1], r[0] == "a"),
-    lambda r: (r[0], (r[1], r[2])),
-    lambda r: Row(name=r[0], twice=r[2] * 2, one=1),
-    lambda r: (r[0], Row(temp=r[2])),
-    lambda r: r,
-    lambda r: (r[0], r[1] / r[2] if r[2] else 0.0),
-]
+MAPS = {
+    "arithmetic": lambda r: (r[0], r[2] * 1.8 + 32.0),
+    "floor-division": lambda r: r[1] // 2,
+    "conditions": lambda r: (r[0], r[1] + 1 if r[1] > LIMIT else 0, r[1] > 0 and r[2] > 0.5),
+    "concatenation": lambda r: r[0] + "!",
+    "reordering": lambda r: (r[2], r[0], r[1], r[0] == "a"),
+    "nested-tuple": lambda r: (r[0], (r[1], r[2])),
+    "row": lambda r: Row(name=r[0], twice=r[2] * 2, one=1),
+    "nested-row": lambda r: (r[0], Row(temp=r[2])),
+    "identity": lambda r: r,
+    "guarded-division": lambda r: (r[0], r[1] / r[2] if r[2] else 0.0),
+}
 
 
-@pytest.mark.extended(except_for=["map 0"])
-@pytest.mark.parametrize("index", range(len(MAPS)), ids=[f"map {i}" for i in range(len(MAPS))])
+@pytest.mark.extended(except_for=["arithmetic"])
+@pytest.mark.parametrize("name", MAPS)
 @settings(max_examples=20, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
-def test_vectorized_map_matches_row_results(index: int, records: list, seed: int) -> None:
+def test_vectorized_map_matches_row_results(name: str, records: list, seed: int) -> None:
     check_operator(
-        lambda room: OperatorHarness(MapSpec(function=MAPS[index]), room=room),
+        lambda room: OperatorHarness(MapSpec(function=MAPS[name]), room=room),
         script(records),
         seed,
         input_types=[READING],
@@ -104,27 +104,27 @@ def known(line):
         yield parts[0], int(parts[1]), parts[2]
 
 
-FLAT_MAPS = [
-    lambda line: line.split(),
-    lambda line: [(part, 1) for part in line.split(",") if part],
-    lambda line: [line] if line else [],
-    lambda line: line,
-    known,
-    numbers_in,
-]
+FLAT_MAPS = {
+    "split": lambda line: line.split(),
+    "comprehension": lambda line: [(part, 1) for part in line.split(",") if part],
+    "conditional-list": lambda line: [line] if line else [],
+    "characters": lambda line: line,
+    "generator": known,
+    "unpacking": numbers_in,
+}
 
 lines = st.lists(
     st.text("ab1 ,", max_size=9) | st.sampled_from(["a,1,2.5", "b,-7,1e3", "c,+1,2"]), max_size=30
 )
 
 
-@pytest.mark.extended(except_for=["flat_map 0"])
-@pytest.mark.parametrize("index", range(len(FLAT_MAPS)), ids=[f"flat_map {i}" for i in range(6)])
+@pytest.mark.extended(except_for=["split"])
+@pytest.mark.parametrize("name", FLAT_MAPS)
 @settings(max_examples=30, deadline=None)
 @given(lines=lines, seed=st.integers(0, 500))
-def test_vectorized_flat_map_matches_row_results(index: int, lines: list, seed: int) -> None:
+def test_vectorized_flat_map_matches_row_results(name: str, lines: list, seed: int) -> None:
     check_operator(
-        lambda room: OperatorHarness(FlatMapSpec(function=FLAT_MAPS[index]), room=room),
+        lambda room: OperatorHarness(FlatMapSpec(function=FLAT_MAPS[name]), room=room),
         script(lines),
         seed,
         input_types=[Types.STRING()],
@@ -132,25 +132,25 @@ def test_vectorized_flat_map_matches_row_results(index: int, lines: list, seed: 
     )
 
 
-REDUCES = [
-    lambda a, b: (a[0], a[1] + b[1], a[2] + b[2]),
-    lambda a, b: (b[0], max(a[1], b[1]), a[2] if a[2] <= b[2] else b[2]),
-    lambda a, b: (a[0], a[1], a[2] + b[1]),
-    lambda a, b: (a[0], a[1] // b[1] if b[1] else a[1], b[2]),
-    lambda a, b: (a[0] + b[0], a[1], a[2]),
-    lambda a, b: (a[0], a[1] / 2, a[2]),
-]
+REDUCES = {
+    "sums": lambda a, b: (a[0], a[1] + b[1], a[2] + b[2]),
+    "extremes": lambda a, b: (b[0], max(a[1], b[1]), a[2] if a[2] <= b[2] else b[2]),
+    "mixed-types": lambda a, b: (a[0], a[1], a[2] + b[1]),
+    "guarded-division": lambda a, b: (a[0], a[1] // b[1] if b[1] else a[1], b[2]),
+    "concatenation": lambda a, b: (a[0] + b[0], a[1], a[2]),
+    "changing-type": lambda a, b: (a[0], a[1] / 2, a[2]),
+}
 
 
-@pytest.mark.extended(except_for=["reduce 0"])
-@pytest.mark.parametrize("index", range(len(REDUCES)), ids=[f"reduce {i}" for i in range(6)])
+@pytest.mark.extended(except_for=["sums"])
+@pytest.mark.parametrize("name", REDUCES)
 @settings(max_examples=30, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
-def test_vectorized_reduce_matches_row_results(index: int, records: list, seed: int) -> None:
+def test_vectorized_reduce_matches_row_results(name: str, records: list, seed: int) -> None:
     """Alternate row and columnar batches, with snapshots between batches."""
     check_operator(
         lambda room: OperatorHarness(
-            ReduceSpec(function=REDUCES[index]), keys=(lambda r: r[0],), room=room
+            ReduceSpec(function=REDUCES[name]), keys=(lambda r: r[0],), room=room
         ),
         script(records),
         seed,

@@ -113,34 +113,38 @@ def timed(records, every=5) -> Script:
     return timeline
 
 
-ASSIGNERS = [
+NON_MERGING_ASSIGNERS = [
     TumblingEventTimeWindows.of(Time.milliseconds(10)),
     TumblingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(3)),
     SlidingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(4)),
-    EventTimeSessionWindows.with_gap(Time.milliseconds(7)),
 ]
-CONTENTS = [
-    {"aggregation": add},
-    {"aggregation": Sum()},
-    {"aggregation": add, "function": Listed()},
-    {"function": Listed()},
-    {"aggregation": (FieldAggregate(kind="sum", field=1),)},
-    {"aggregation": tuple(FieldAggregate(kind=k, field=1) for k in ("min", "count", "avg"))},
-    {"aggregation": (FieldAggregate(kind="max_by", field=1),)},
-    {"aggregation": (FieldAggregate(kind="min_by", field=1, first=False),)},
-    {"aggregation": (FieldAggregate(kind="avg", field=1),)},
-    {"aggregation": tuple(FieldAggregate(kind=k, field=1) for k in ("max_by", "sum"))},
-]
+ASSIGNERS = [*NON_MERGING_ASSIGNERS, EventTimeSessionWindows.with_gap(Time.milliseconds(7))]
+CONTENTS = {
+    "reduce": {"aggregation": add},
+    "aggregate": {"aggregation": Sum()},
+    "reduce_process": {"aggregation": add, "function": Listed()},
+    "process": {"function": Listed()},
+    "sum": {"aggregation": (FieldAggregate(kind="sum", field=1),)},
+    "several": {
+        "aggregation": tuple(FieldAggregate(kind=k, field=1) for k in ("min", "count", "avg"))
+    },
+    "max_by": {"aggregation": (FieldAggregate(kind="max_by", field=1),)},
+    "min_by_last": {"aggregation": (FieldAggregate(kind="min_by", field=1, first=False),)},
+    "avg": {"aggregation": (FieldAggregate(kind="avg", field=1),)},
+    "max_by_and_sum": {
+        "aggregation": tuple(FieldAggregate(kind=k, field=1) for k in ("max_by", "sum"))
+    },
+}
 
 
 @pytest.mark.extended(
     except_for=[
-        "hashmap-0-TumblingEventTimeWindows(10, 0)",
-        "hashmap-0-TumblingEventTimeWindows(10, 3)",
+        "hashmap-reduce-TumblingEventTimeWindows(10, 0)",
+        "hashmap-reduce-TumblingEventTimeWindows(10, 3)",
     ]
 )
 @pytest.mark.parametrize("assigner", ASSIGNERS, ids=repr)
-@pytest.mark.parametrize("contents", range(len(CONTENTS)))
+@pytest.mark.parametrize("contents", CONTENTS)
 @settings(max_examples=6, deadline=None)  # per combination of assigner, contents and backend
 @given(records=events, seed=st.integers(0, 500), lateness=st.sampled_from([0, 6]))
 def test_event_time_window_results_are_independent_of_batching(
@@ -162,9 +166,9 @@ class Plainly(EventTimeTrigger):
     """A subclass of the default trigger that forces the general window implementation."""
 
 
-@pytest.mark.extended(except_for=["hashmap-0-TumblingEventTimeWindows(10, 0)"])
-@pytest.mark.parametrize("assigner", ASSIGNERS[:3], ids=repr)
-@pytest.mark.parametrize("contents", range(len(CONTENTS)))
+@pytest.mark.extended(except_for=["hashmap-reduce-TumblingEventTimeWindows(10, 0)"])
+@pytest.mark.parametrize("assigner", NON_MERGING_ASSIGNERS, ids=repr)
+@pytest.mark.parametrize("contents", CONTENTS)
 @settings(max_examples=5, deadline=None)  # per combination; there are 60
 @given(records=events, lateness=st.sampled_from([0, 6]), columns=st.booleans())
 @pytest.mark.slow
@@ -288,7 +292,7 @@ def test_built_in_float_aggregates_match_for_columns_and_rows() -> None:
     kind = Types.TUPLE([Types.STRING(), Types.DOUBLE(), Types.INT()])
     rows = [(rng.choice("abcdef"), rng.random() - 0.5, rng.randrange(9)) for _ in range(9000)]
     stamps = array("q", [i // 50 + rng.randrange(20) for i in range(9000)])
-    for assigner in ASSIGNERS[:3]:
+    for assigner in NON_MERGING_ASSIGNERS:
         for aggregation in (
             (FieldAggregate(kind="sum", field=1),),
             tuple(FieldAggregate(kind=k, field=1) for k in ("min", "max", "avg", "sum", "count")),
@@ -373,8 +377,8 @@ def test_each_open_session_window_registers_its_timer_only_once(
     assert len(timers) == 100
 
 
-@pytest.mark.parametrize("contents", [0, 4, 8])
-def test_staggered_windows_fire_at_staggered_end_times(contents: int) -> None:
+@pytest.mark.parametrize("contents", ["reduce", "sum", "avg"])
+def test_staggered_windows_fire_at_staggered_end_times(contents: str) -> None:
     """Without staggering, built-in aggregates are computed for all keys and windows at once."""
     ten_ms = Time.milliseconds(10)
     assigner = TumblingEventTimeWindows.of(ten_ms, window_stagger=WindowStagger.NATURAL)
@@ -887,7 +891,7 @@ class PlainCount(CountTrigger):
 @pytest.mark.extended
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize("assigner", [*ASSIGNERS, CountTumblingWindowAssigner.of(3)], ids=repr)
-@pytest.mark.parametrize("spec", CONTENTS, ids=lambda spec: "-".join(spec))
+@pytest.mark.parametrize("spec", CONTENTS.values(), ids=CONTENTS)
 def test_window_state_can_be_restored_across_generic_and_optimized_window_operators(
     backend, assigner, spec
 ) -> None:

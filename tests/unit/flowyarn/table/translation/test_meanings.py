@@ -324,9 +324,9 @@ ON_UPDATES = [
     "SELECT k, v FROM u WHERE v > {}",
     "SELECT w, SUM(v) FROM u WHERE v > {} GROUP BY w",
 ]
+ON_A_SOURCE = ["SELECT k, v FROM a WHERE v > {}", COUNT.format("WHERE v > {}")]
 ON_INSERTS = [
-    "SELECT k, v FROM a WHERE v > {}",
-    COUNT.format("WHERE v > {}"),
+    *ON_A_SOURCE,
     "SELECT 1, COUNT(*) FROM (SELECT k, COUNT(*) AS n FROM a WHERE v > {} GROUP BY k) WHERE n > 1",
     TUMBLE.format("") + " HAVING COUNT(*) > {}",
     "SELECT a.k, b.v FROM a JOIN b ON a.k = b.k AND a.v > b.v + {}",
@@ -354,7 +354,7 @@ def test_changed_filter_on_insert_only_input_is_listed(query: str) -> None:
         checked(old, new)
 
 
-@pytest.mark.parametrize("query", ON_INSERTS[:2])
+@pytest.mark.parametrize("query", ON_A_SOURCE)
 def test_changed_where_clause_restores_a_savepoint_of_0_1_0(query: str) -> None:
     new = job({"s": query.format(2)})
     match = match_state(as_in_0_1_0(job({"s": query.format(1)})), new)

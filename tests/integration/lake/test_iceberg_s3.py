@@ -16,7 +16,7 @@ from flowyarn.table import EnvironmentSettings, TableEnvironment
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
-    pytest.mark.extended,
+    pytest.mark.slow,
 ]
 
 

@@ -21,7 +21,7 @@ from tests.runner.reports import Case, read_cases
 
 def run(options: Options) -> Iterator[Series]:
     """Run the timed tests of the selected directories in `tests/`."""
-    directories = options.cases(["unit", "e2e", "network"], quick=["unit"])
+    directories = options.cases(["unit", "integration", "e2e", "network"], quick=["unit"])
     if not options.includes(FLOWYARN):
         return
     for directory in directories:

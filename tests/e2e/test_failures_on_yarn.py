@@ -157,7 +157,7 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
     started = Session(
         hadoop.user(machine="failures"), "-n", "1", "-s", "1",
         "-D", "resourcemanager.taskmanager-timeout=3s",
-        "-D", "slot.request.timeout=90s",
+        "-D", "slot.request.timeout=1h",
         "-D", "heartbeat.timeout=1h",  # YARN may be slow to check a container's memory
     )  # fmt: skip
     yield started

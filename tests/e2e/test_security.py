@@ -163,11 +163,7 @@ def _is_nothing(answer: bytes) -> bool:
 
 def _ask(address: Address, requests: list[bytes]) -> list[bytes]:
     """Send the requests over HTTPS and return the responses."""
-    return stranger.say_each(address, requests, tls=True)
-
-
-def _ask_plainly(address: Address, requests: list[bytes]) -> list[bytes]:
-    return stranger.say_each(address, requests)
+    return stranger.say_each(address, requests, DEADLINE_S, tls=True)
 
 
 def _status(answer: bytes) -> int:
@@ -199,7 +195,7 @@ def test_rest_api_requires_token(session: Session) -> None:
     answers = as_other_user(_ask, session.rest, requests)
     assert {_status(answer) for answer in answers} <= {401, 404, 405}
     assert not any(MARK.encode() in answer for answer in answers)
-    assert all(map(_is_nothing, as_other_user(_ask_plainly, session.rest, requests[:9])))
+    assert all(map(_is_nothing, as_other_user(stranger.say_each, session.rest, requests[:9])))
 
 
 def test_web_ui_static_files_leak_no_job_data(session: Session) -> None:
@@ -238,7 +234,7 @@ def test_port_behind_yarn_proxy_returns_404_unless_url_has_the_secret_prefix(
         )
         for method in ("GET", "PUT")
     ]
-    answers = as_other_user(_ask_plainly, proxied, requests)
+    answers = as_other_user(stranger.say_each, proxied, requests, DEADLINE_S)
     assert {_status(answer) for answer in answers} == {404}
 
 

@@ -64,19 +64,20 @@ def test_job_leaves_a_host_that_cannot_write_checkpoints(cluster: HostCluster) -
 
 
 @pytest.mark.extended
-def test_job_leaves_a_pair_that_stays_partitioned(cluster: HostCluster) -> None:
+def test_job_leaves_a_pair_that_stays_partitioned() -> None:
     # The window is shorter than the time that it takes to notice the partition.
     window = {"jobmanager.exclude-on-failure.window": "1 s"}
-    job = running_job(cluster, **THREE_ATTEMPTS, **window)
-    pair = job.hosts()
-    with hosts.partition(*pair):
-        await_restarts(job, 2)
-        job.output.progress()
-        assert len(set(pair) & set(job.hosts())) == 1
-        assert job.output.problems() == []
-    [exclusion] = job.get()["excluded-hosts"]
-    assert "between" in exclusion["reason"]
-    assert all(host.name in exclusion["reason"] for host in pair)
+    with HostCluster(task_managers=3, heartbeat_timeout_s=5) as cluster:
+        job = running_job(cluster, **THREE_ATTEMPTS, **window)
+        pair = job.hosts()
+        with hosts.partition(*pair):
+            await_restarts(job, 2)
+            job.output.progress()
+            assert len(set(pair) & set(job.hosts())) == 1
+            assert job.output.problems() == []
+        [exclusion] = job.get()["excluded-hosts"]
+        assert "between" in exclusion["reason"]
+        assert all(host.name in exclusion["reason"] for host in pair)
 
 
 @pytest.mark.extended

@@ -9,6 +9,7 @@ import hosts
 import pytest
 from host_cluster import RESTART_DELAY_S, HostCluster, Job, data_connections
 from hosts import Connection, Fault, Host
+from processes import await_condition
 from time_limits import TimeLimit
 
 TIMEOUT_S = 5
@@ -94,7 +95,7 @@ def test_busy_consumer_and_backpressured_producer_are_not_mistaken_for_dead(
     job = cluster.submit(sources=1, checkpoints=checkpoints, arguments=["--padding", 100_000])
     connection = only_connection(job)
     connection.peer.run("touch /tmp/busy")
-    time.sleep(1)
+    await_condition(lambda: connection.peer.run("ls /tmp/blocked", check=False).stdout, pause_s=0.1)
     assert job.output.wait(timeout_s=2 * TIMEOUT_S) is None, "the consumer must block"
     connection.peer.run("rm /tmp/busy")
     assert job.output.problems() == []

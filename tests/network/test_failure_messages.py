@@ -92,7 +92,9 @@ def test_partition_and_kill_have_different_messages_and_hints() -> None:
 @pytest.mark.extended
 def test_web_ui_shows_the_host_and_the_hint_of_a_partition() -> None:
     require("chromium", "chromedriver")
-    with HostCluster(options={"security.ssl.rest.enabled": "false"}) as cluster:
+    with HostCluster(
+        heartbeat_timeout_s=5, options={"security.ssl.rest.enabled": "false"}
+    ) as cluster:
         job, master = running_job(cluster), cluster.job_manager
         with partition(cluster.task_managers[0], master):
             await_info(job, "on tm1 was lost")

@@ -7,7 +7,8 @@ source.
 Files in a host's own `/tmp` change the behavior of the subtasks on that host:
 
     /tmp/idle      the source emits nothing
-    /tmp/busy      the keyed function blocks in its current record, and holds the GIL
+    /tmp/busy      the keyed function blocks in its current record, and holds the GIL; the file
+                   /tmp/blocked shows that it has done so
     /tmp/broken    the keyed function raises an I/O error
 """
 
@@ -90,6 +91,7 @@ class Count(KeyedProcessFunction):
         if Path("/tmp/broken").exists():
             raise OSError(5, "Input/output error", "/tmp/broken")
         if Path("/tmp/busy").exists():
+            Path("/tmp/blocked").touch()
             # A call through PyDLL does not release the GIL, like many C extensions.
             ctypes.PyDLL(None).system(b"while [ -e /tmp/busy ]; do sleep 0.1; done")
         count = (self.count.value() or 0) + 1

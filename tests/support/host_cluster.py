@@ -32,6 +32,7 @@ class HostCluster:
     Args:
         task_managers: The number of TaskManagers to start. See also `add_task_manager`.
         heartbeat_timeout_s: The value of `heartbeat.timeout`. The interval is a fifth of it.
+            Shorten it only if a test waits for it, because it could expire on a busy machine.
         options: Options that are added to the configuration, or that replace its defaults.
         job_managers: With more than one, ZooKeeper runs on the host `zookeeper`.
         environ: Additional environment variables of all processes and clients.
@@ -43,7 +44,7 @@ class HostCluster:
         task_managers: int = 2,
         *,
         slots: int = 1,
-        heartbeat_timeout_s: float = 5,
+        heartbeat_timeout_s: float = 50,
         options: Mapping[str, object] | None = None,
         job_managers: int = 1,
         environ: Mapping[str, str] | None = None,

@@ -15,6 +15,7 @@ import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
 from processes import has_exited
+from time_limits import TimeLimit
 
 from flowyarn.errors import ClusterError
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -73,13 +74,11 @@ def test_slot_exits_when_task_manager_disconnects() -> None:
     run(test)
 
 
-def test_fork_server_starts_twenty_slot_processes_within_a_second() -> None:
+def test_fork_server_starts_twenty_slot_processes(time_limit: TimeLimit) -> None:
     async def test(zygote: ZygoteClient) -> None:
         await end(await Child().fork(zygote))  # wait for the zygote to start
-        loop = asyncio.get_running_loop()
-        start = loop.time()
-        children = [await Child().fork(zygote) for _ in range(20)]
-        assert loop.time() - start < 1
+        with time_limit.measure("forks", limit_s=1):
+            children = [await Child().fork(zygote) for _ in range(20)]
         assert len({child.pid for child in children}) == 20
         for child in children:
             await end(child)

@@ -12,7 +12,7 @@ from typing import Any
 
 import psutil
 import pytest
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, HOUR_S
 from hive import MetastoreServer
 from iceberg import SCHEMA, TYPE, data_file, ids
 from processes import await_condition
@@ -164,17 +164,21 @@ def test_concurrent_writers_do_not_overwrite_each_others_commits(
 def test_table_lock_is_taken_over_after_its_holder_stops_sending_heartbeats(
     metastore: MetastoreServer, database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(locks, "_DEAD_MS", 1_000)
+    monkeypatch.setattr(locks, "_DEAD_MS", HOUR_S * 1_000)
     monkeypatch.setattr(locks, "_HEARTBEAT_S", 0.2)
     settings = MetastoreSettings.of(metastore.conf_dir)
     living = TableLock(Metastore(settings), database, "t")
     with living:
-        monkeypatch.setattr(locks, "_WAIT_MAX_S", 2.0)
+        monkeypatch.setattr(locks, "_WAIT_MAX_S", 0.2)
         with pytest.raises(TableLockedError, match=r"is locked by .* \(flowyarn\)"):
             TableLock(Metastore(settings), database, "t").__enter__()
+        observer = TableLock(Metastore(settings), database, "t")
+        [before] = observer._other_locks()
+        await_condition(lambda: observer._other_locks()[0].heartbeat_ms != before.heartbeat_ms)
         living.check()
         living._released.set()  # stop the heartbeat to simulate a killed process
-        monkeypatch.setattr(locks, "_WAIT_MAX_S", 20.0)
+        monkeypatch.setattr(locks, "_DEAD_MS", 1_000)
+        monkeypatch.setattr(locks, "_WAIT_MAX_S", DEADLINE_S)
         with TableLock(Metastore(settings), database, "t") as lock:
             lock.check()
             with pytest.raises(TableLockedError, match="lock on .* was lost"):

@@ -41,6 +41,11 @@ def numbers(env: StreamExecutionEnvironment, see: Callable[[int], int]) -> DataS
     return stream.map(see, output_type=Types.LONG())
 
 
+def pause(value: int) -> None:
+    """Sleep longer for each number, so that half of the numbers take more than `DEADLINE_S`."""
+    time.sleep(0.01 + value % (NUMBERS // 2) / 1_000)
+
+
 def to_files(stream: DataStream, out: str) -> None:
     sink = FileSink.for_row_format(out, Encoder.simple_string_encoder())
     policy = RollingPolicy.default_rolling_policy(1_000, 100, 100)
@@ -99,7 +104,7 @@ def test_results_are_exactly_once_after_processes_are_killed(
 
     def slow(value: int) -> int:
         if not go.exists():
-            time.sleep(0.02)
+            pause(value)
         return value
 
     env = cluster.environment()
@@ -139,7 +144,7 @@ def test_slot_loss_does_not_affect_other_jobs(
         def slow(value: int, seen_by: Path = seen_by) -> int:
             if not go.exists():
                 seen_by.write_text(str(os.getpid()))
-                time.sleep(0.02)
+                pause(value)
             return value
 
         env = cluster.environment()
@@ -195,7 +200,7 @@ def test_savepoint_preserves_in_progress_file_of_canceled_job(tmp_path: Path) ->
 
     def slowly(value: int) -> int:
         if not go.exists():
-            time.sleep(0.01)
+            pause(value)
         return value
 
     def start(savepoint: str = "") -> Any:

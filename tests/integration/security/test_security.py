@@ -92,7 +92,7 @@ class Cluster:
         roots = [psutil.Process(process.pid) for process in self.cluster.processes]
         return {process.pid for root in roots for process in (root, *root.children(recursive=True))}
 
-    def ask(self, requests: list[bytes], wait_s: float = stranger.RETRY_TIMEOUT_S) -> list[bytes]:
+    def ask(self, requests: list[bytes], wait_s: float = DEADLINE_S) -> list[bytes]:
         """Send the requests as another user and return the responses."""
         return as_other_user(stranger.say_each, self.rest, requests, wait_s)
 
@@ -238,7 +238,7 @@ def test_client_connecting_through_a_tunnel_can_only_view_the_job_overview(
             stranger.http("POST", "/jobs", body=b"x"),
             stranger.http("DELETE", "/cluster"),
         ]
-        answers = as_other_user(stranger.say_each, near, requests)
+        answers = as_other_user(stranger.say_each, near, requests, DEADLINE_S)
         assert statuses(answers) == [200, 401, 401, 401, 401, 401]
     finally:
         tunnel.kill()

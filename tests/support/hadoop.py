@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import psutil
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, poll
 from ports import free_port
 from startup import start_server
 
@@ -72,12 +72,8 @@ def running_cluster(home: Path, *options: str) -> Iterator[None]:
 
 def wait_until(condition: Callable[[], T], description: str, timeout: float = DEADLINE_S) -> T:
     """Poll until `condition` returns a truthy value, and return that value."""
-    deadline = time.monotonic() + timeout
-    while not (result := condition()):
-        assert time.monotonic() < deadline, (
-            f"timed out after {timeout:.0f} s waiting for: {description}"
-        )
-        time.sleep(0.1)
+    result = poll(condition, timeout, pause_s=0.1)
+    assert result, f"timed out after {timeout:.0f} s waiting for: {description}"
     return result
 
 

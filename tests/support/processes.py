@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any
 
 import psutil
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, poll
 
 from flowyarn_engine.taskmanager.process import zygote_client
 
@@ -18,12 +17,9 @@ def await_condition(
     """Poll `condition` until it is true, and fail after `timeout_s`.
 
     Args:
-        pause_s: The polling interval. Increase it for a condition that is expensive to check.
+        pause_s: The shortest pause between two checks.
     """
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, "timed out waiting for the condition"
-        time.sleep(pause_s)
+    assert poll(condition, timeout_s, pause_s), "timed out waiting for the condition"
 
 
 def has_exited(process: psutil.Process) -> bool:

@@ -206,7 +206,7 @@ def _latest_results(results: Path, name: str) -> dict[str, Result]:
 
 
 def _print_status(results: Path, commit: str) -> None:
-    row = "{:<21}{:<13}{:<16}{}".format
+    row = "{:<22}{:<13}{:<16}{}".format
     print("\n" + row("part", f"at {commit[:8]}", "last passed at", "that run"))
     for name in PARTS:
         by_commit = _latest_results(results, name)

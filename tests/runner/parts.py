@@ -29,6 +29,16 @@ EXTENDED_PATHS = {
     ],
     "extended-connectors": ["tests/integration/connectors", "tests/integration/lake"],
     "extended-yarn": ["tests/e2e"],
+    # One worker runs all tests of the shared cluster, so together they could take an hour.
+    "extended-yarn-faults": [
+        "tests/e2e/test_apply_on_yarn.py",
+        "tests/e2e/test_failed_starts.py",
+        "tests/e2e/test_failures_on_yarn.py",
+        "tests/e2e/test_high_availability.py",
+        "tests/e2e/test_kafka_on_yarn.py",
+        "tests/e2e/test_lake_cleanup_on_hdfs.py",
+        "tests/e2e/test_upgrade.py",
+    ],
     # These files start Hadoop clusters of their own.
     "extended-hadoop": [
         "tests/e2e/test_company_hadoop.py",

@@ -362,12 +362,15 @@ def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Secti
     """Return the README's sentences, which explain its chart and state the worst losses."""
     production = sections["production"]
     to_flink = production.ratios(FLINK, "cpu")
-    python = [ratio for case, ratio in to_flink.items() if case.startswith("Python")]
+    python = {case: ratio for case, ratio in to_flink.items() if case.startswith("Python")}
+    with_json = [ratio for case, ratio in python.items() if "msgspec" not in case]
+    with_msgspec = [ratio for case, ratio in python.items() if "msgspec" in case]
     sql = [ratio for case, ratio in to_flink.items() if not case.startswith("Python")]
     claims = {
         "On a backlog in Kafka, flowyarn's SQL jobs need {} times Flink's CPU.": sql,
-        "A job with Python functions needs {} times the CPU of its Java version on Flink.": python,
-        "PyFlink needs {} times flowyarn's CPU for that job.": [
+        "A Python job needs {} times the CPU of its Java version on Flink.": with_json,
+        "With msgspec instead of `json`, the factor is {}.": with_msgspec,
+        "PyFlink needs {} times flowyarn's CPU for the Python job.": [
             1 / ratio for ratio in production.ratios(PYFLINK, "cpu").values()
         ],
     }
@@ -380,9 +383,9 @@ def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Secti
 
     losses = sorted((c for c in comparisons if worst_ratio(c) > 1), key=worst_ratio, reverse=True)
     if losses:
-        sentences.append(f"flowyarn's worst measured ratio is {_worst_case(losses[0])}.")
+        sentences.append(f"In its worst loss, flowyarn needs {_worst_case(losses[0])}.")
     if (to_flink_losses := [c for c in losses if c.peer == FLINK]) and losses[0].peer != FLINK:
-        sentences.append(f"Against Flink, the worst is {_worst_case(to_flink_losses[0])}.")
+        sentences.append(f"In its worst loss to Flink, it needs {_worst_case(to_flink_losses[0])}.")
     return textwrap.fill(" ".join(sentences), 100, break_on_hyphens=False)
 
 
@@ -391,7 +394,9 @@ def _worst_case(comparison: _Comparison) -> str:
     metric = _METRICS[comparison.metric]
     metric = metric if metric.startswith("CPU") else metric.lower()
     cost = f"{factor(comparison.ratios[case])} times {comparison.peer}'s {metric}"
-    return f'{cost} ({comparison.title}, case "{case}")'
+    # The cases of the recovery benchmark describe themselves, unlike "q11".
+    name = case if comparison.section == "recovery" else f"{comparison.title}, {case}"
+    return f'{cost}, in the benchmark "{name}"'
 
 
 def _charts(comparisons: Sequence[_Comparison]) -> Iterator[tuple[str, str]]:

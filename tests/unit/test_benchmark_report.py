@@ -99,7 +99,7 @@ def test_results_appear_in_page_chart_and_readme(sections: dict[str, Section], r
     assert "| Nexmark SQL, Kafka | Flink | CPU time | 1 of 2 | q5 (8.0×) |" in text
     assert "| q5 | 8.00 (7.00–90.0) | 1.00 | **8.00** |" in text
     readme = " ".join((root / page.README).read_text().split())
-    assert 'is 8.0 times Flink\'s CPU time (Nexmark SQL, Kafka, case "q5").' in readme
+    assert """8.0 times Flink's CPU time, in the benchmark "Nexmark SQL, Kafka, q5".""" in readme
     overview = ElementTree.parse(root / page.CHARTS / "overview.svg")
     axis = overview.findall("{*}path[@class='mark']")[-1]
     [_, bar] = overview.findall("{*}rect[@class='loss']")
@@ -155,8 +155,20 @@ def test_readme_states_the_worst_loss_and_the_worst_loss_to_flink(
     sections["tpch"].series += [_series("q9", "flowyarn", 9), _series("q9", "DuckDB", 1)]
     page.render(sections, root)
     readme = " ".join((root / page.README).read_text().split())
-    assert "worst measured ratio is 9.0 times DuckDB's CPU time (TPC-H," in readme
-    assert "the worst is 8.0 times Flink's CPU time (Nexmark SQL, flat tables," in readme
+    assert """needs 9.0 times DuckDB's CPU time, in the benchmark "TPC-H, q9".""" in readme
+    assert "loss to Flink, it needs 8.0 times Flink's CPU time, in the benchmark" in readme
+
+
+def test_readme_states_the_python_job_with_each_json_library(
+    sections: dict[str, Section], root: Path
+) -> None:
+    for job, cpu in (("Python functions", 3), ("Python functions with msgspec", 2)):
+        case = f"{job}, backlog"
+        sections["production"].series += [_series(case, "flowyarn", cpu), _series(case, "Flink", 1)]
+    page.render(sections, root)
+    readme = " ".join((root / page.README).read_text().split())
+    assert "A Python job needs 3.0 times the CPU of its Java version" in readme
+    assert "With msgspec instead of `json`, the factor is 2.0." in readme
 
 
 def test_pages_compare_models_with_their_libraries(

@@ -168,7 +168,8 @@ def _yarn(home: Home, settings: Settings, jars: Sequence[Path]) -> dict[str, obj
         f"{manager}.resource-tracker.address": settings.address("tracker"),
         f"{manager}.admin.address": settings.address("admin"),
         f"{manager}.webapp.address": settings.address("resourcemanager-web"),
-        f"{manager}.nodemanagers.heartbeat-interval-ms": 100,
+        # More frequent heartbeats cost more CPU time than they save in waiting.
+        f"{manager}.nodemanagers.heartbeat-interval-ms": 300,
         f"{manager}.connect.retry-interval.ms": 300,
         f"{manager}.client.thread-count": 10,
         f"{manager}.scheduler.client.thread-count": 10,
@@ -197,7 +198,6 @@ def _node(home: Home, settings: Settings, node: int) -> dict[str, object]:
         f"{manager}.resource.cpu-vcores": NODE_VCORES,
         # Omit HADOOP_CONF_DIR, because some real nodes do not provide it.
         f"{manager}.env-whitelist": "JAVA_HOME,PATH,LANG,TZ",
-        f"{manager}.container-monitor.interval-ms": 1000,
         f"{manager}.delete.debug-delay-sec": 0,
         f"{manager}.disk-health-checker.interval-ms": 5000,
         f"{manager}.disk-health-checker.max-disk-utilization-per-disk-percentage": 99,

@@ -263,10 +263,13 @@ def _maven(work: Path, goal: str, *arguments: str) -> None:
             "install it (apt-get install maven)",
         )
     plugin = f"org.apache.maven.plugins:maven-dependency-plugin:3.6.1:{goal}"
+    # Maven only downloads, and exits before the optimizing compiler would pay off.
+    java_options = f"-XX:TieredStopAtLevel=1 {os.environ.get('MAVEN_OPTS', '')}"
     try:
         run = subprocess.run(
             [maven, "-B", "-q", "-Dstyle.color=never", plugin, *arguments],
             cwd=work,
+            env={**os.environ, "MAVEN_OPTS": java_options},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -16,11 +16,14 @@ from pathlib import Path
 
 import pytest
 import run_directory
+from checkpoint_cases import Place
 from client_environment import shared_client_environment
 from hadoop import Hadoop, User, running_cluster
 from requirements import require_java
 from run_directory import scratch_directory
 from server_pool import ServerPool
+
+from flowyarn_engine.checkpoint.files import files_of
 
 _failed = pytest.StashKey[bool]()
 
@@ -76,6 +79,20 @@ def _running_hadoop(client: Path) -> Iterator[Hadoop]:
 def user(hadoop: Hadoop) -> User:
     """Return a user of the cluster."""
     return hadoop.user()
+
+
+@pytest.fixture
+def place(
+    hadoop: Hadoop, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Place]:
+    """An empty directory on HDFS for the tests of the checkpoint store."""
+    monkeypatch.setenv("HADOOP_CONF_DIR", str(hadoop.conf_dir))
+    directory = f"{hadoop.default_fs}/tmp/{request.node.name}"
+    place = Place(files_of(directory), directory)
+    place.files.remove(directory)
+    place.files.make_directories(directory)
+    yield place
+    place.files.remove(directory)
 
 
 @pytest.fixture(autouse=True, scope="module")

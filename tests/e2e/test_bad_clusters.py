@@ -118,7 +118,7 @@ def elsewhere(user: User, tmp_path: Path) -> Path:
     return Path(shutil.copytree(user.hadoop.conf_dir, tmp_path / "conf"))
 
 
-@pytest.mark.extended(except_for=["yarn-session"])
+@pytest.mark.extended
 def test_unreachable_hdfs_is_reported(
     user: User, command: tuple[object, ...], elsewhere: Path
 ) -> None:
@@ -171,7 +171,7 @@ def test_missing_hdfs_home_directory_is_reported(user: User, command: tuple[obje
     assert "\nHint: this user has no home directory on HDFS" in stderr
 
 
-@pytest.mark.extended(except_for=["yarn-session"])
+@pytest.mark.extended
 def test_exceeded_hdfs_name_quota_is_reported(hadoop: Hadoop, command: tuple[object, ...]) -> None:
     frugal = hadoop.user("frugal")
     write_program(frugal)
@@ -254,8 +254,28 @@ def stop(user: User, application_id: str) -> None:
     assert user.hadoop.wait_for_state(application_id)["finalStatus"] == "SUCCEEDED"
 
 
-def test_sessions_of_different_users_are_isolated(hadoop: Hadoop, user: User) -> None:
-    """Users reach their latest session by default, older ones by ID, and no other user's."""
+def test_user_cannot_reach_the_session_of_another_user(hadoop: Hadoop, user: User) -> None:
+    bob = hadoop.user("bob")
+    write_program(bob)
+    session = session_of(user, "private")
+    assert hadoop.application(session)["user"] == "alice"
+    for command in (
+        ("list", "-yid", session),
+        ("run", "-m", "yarn-cluster", "-yid", session, "count.py"),
+    ):
+        ran = bob.flow(*command)
+        assert ran.returncode == 1, ran.stdout
+        assert session in ran.stderr
+        assert "Traceback" not in ran.stderr
+    listed = user.flow("list", "-a", "-yid", session)
+    assert listed.returncode == 0 and "count" not in listed.stdout, listed.stderr
+    stop(user, session)
+
+
+@pytest.mark.extended
+def test_users_reach_their_latest_session_by_default_and_older_ones_by_id(
+    hadoop: Hadoop, user: User
+) -> None:
     bob = hadoop.user("bob")
     shutil.copy(user.work / "count.py", bob.work)
     first, second = session_of(user, "first"), session_of(user, "second")
@@ -265,15 +285,6 @@ def test_sessions_of_different_users_are_isolated(hadoop: Hadoop, user: User) ->
     assert bobs_session in run_count(bob).stderr
     assert hadoop.application(second)["user"] == "alice"
     assert hadoop.application(bobs_session)["user"] == "bob"
-    for command in (
-        ("flow", "list", "-yid", bobs_session),
-        ("flow", "run", "-m", "yarn-cluster", "-yid", bobs_session, "count.py"),
-    ):
-        name, *arguments = command
-        ran = user.run(name, *arguments)
-        assert ran.returncode == 1, ran.stdout
-        assert bobs_session in ran.stderr
-        assert "Traceback" not in ran.stderr
     run_count(user, "-m", "yarn-cluster", "-yid", first)
     for session in (first, second):
         listed = user.flow("list", "-a", "-yid", session)

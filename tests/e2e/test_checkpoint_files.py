@@ -1,4 +1,4 @@
-"""Tests for checkpoint storage on a real HDFS, with NameNode errors and killed writers."""
+"""Tests for checkpoint storage on a real HDFS, with a hung NameNode and killed writers."""
 
 from __future__ import annotations
 
@@ -7,13 +7,11 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
 
 import psutil
 import pytest
 from checkpoint_cases import *  # noqa: F403
 from checkpoint_cases import Place
-from checkpoint_failures import *  # noqa: F403
 from checkpoint_job import *  # noqa: F403
 from deadline import DEADLINE_S
 from hadoop import Hadoop, wait_until
@@ -21,22 +19,7 @@ from hadoop import Hadoop, wait_until
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError
 from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint import remote
-from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
-
-
-@pytest.fixture
-def place(
-    hadoop: Hadoop, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[Place]:
-    monkeypatch.setenv("HADOOP_CONF_DIR", str(hadoop.conf_dir))
-    directory = f"{hadoop.default_fs}/tmp/{request.node.name}"
-    place = Place(files_of(directory), directory)
-    place.files.remove(directory)
-    place.files.make_directories(directory)
-    yield place
-    place.files.remove(directory)
-
 
 # A leader that publishes checkpoints continuously and always has a state file open.
 LEADER = """

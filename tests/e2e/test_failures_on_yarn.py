@@ -205,6 +205,7 @@ def only_task_manager(session: Session) -> tuple[str, int]:
     return name, process.pid
 
 
+@pytest.mark.extended
 def test_killing_a_task_manager_fails_the_job_with_an_error_naming_the_signal(
     session: Session,
 ) -> None:

@@ -258,6 +258,7 @@ def test_reattached_client_reads_commands_from_stdin(alice: User, session: str) 
         assert alice.hadoop.application(session)["state"] == "RUNNING"
 
 
+@pytest.mark.extended
 def test_shipped_files_are_in_container_working_directory(alice: User, session: str) -> None:
     """Both a directory and a file whose name has a space and a non-ASCII character are shipped."""
     [master] = alice.hadoop.processes(session, "flowyarn_engine.entrypoint.yarn.job_manager")

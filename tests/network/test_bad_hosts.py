@@ -33,6 +33,7 @@ def await_restarts(job: Job, count: int) -> None:
     await_condition(lambda: job.get()["restarts"] >= count, pause_s=0.1)
 
 
+@pytest.mark.extended
 def test_job_with_three_attempts_leaves_a_broken_host(cluster: HostCluster) -> None:
     job = running_job(cluster, **THREE_ATTEMPTS)
     bad = job.hosts()[0]

@@ -73,9 +73,10 @@ def stages() -> list[Stage]:
     return [
         Stage("hadoop", ["hadoop", "extended"], ["tests/e2e"], clusters, in_background=True),
         Stage("unit", general, ["tests/unit", "tests/sim"], computing),
+        # A plugin's tests use one core, so they run while the background stage uses the others.
+        *map(_plugin_stage, plugins),
         Stage("integration", general, ["tests/integration", "tests/parity"], waiting),
         Stage("network", ["network", "extended"], ["tests/network"], waiting),
-        *map(_plugin_stage, plugins),
         Stage("sanitizers", ["sanitizers"], ["tests/sanitizers"]),
         Stage("kubernetes", ["kubernetes"], ["tests/kubernetes"], set_up=_kubernetes),
     ]

@@ -74,6 +74,7 @@ def test_job_recovers_from_checkpoint(place: Place, tmp_path: Path, backend: str
     await_condition(lambda: place.files.names(checkpoints) == [])
 
 
+@pytest.mark.extended
 def test_failed_job_can_be_debugged_from_checkpoint(place: Place, tmp_path: Path) -> None:
     checkpoints = place.path("jobs")
     options = Configuration()

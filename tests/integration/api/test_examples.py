@@ -153,6 +153,7 @@ def test_kafka_source_example_prints_highest_temperature_per_window(kafka: Kafka
     assert sorted(lines) == sorted(f"{sensor}: {top}" for (sensor, _), top in hottest.items())
 
 
+@pytest.mark.extended
 @covers("connectors/redis_sink.py")
 def test_redis_sink_example_stores_latest_temperature_per_sensor(
     redis: Service, monkeypatch: pytest.MonkeyPatch

@@ -509,7 +509,7 @@ def test_decimal_context_of_main_program_applies_locally_and_on_a_cluster(everyw
     assert sevenths == ["'0.14286'", "'0.28571'", "'0.42857'"]
 
 
-@pytest.mark.extended(except_for=["split_and_select"])
+@pytest.mark.extended
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.__name__)
 def test_job_emits_the_same_records_locally_and_on_a_cluster(
     program: Callable[[Env], DataStream], everywhere: Any

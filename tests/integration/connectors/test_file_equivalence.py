@@ -157,7 +157,7 @@ SOURCES = [text_directory, csv, parquet, numbers, own_sources, parquet_in_batch_
 IN_ORDER = [csv_summed, csv_smallest_record, parquet_largest, parquet_by_two_fields]
 
 
-@pytest.mark.extended(except_for=["numbers"])
+@pytest.mark.extended
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.__name__)
 def test_file_sources_read_the_same_records_locally_and_on_a_cluster(
     source: Any, directory: Path, everywhere: Any

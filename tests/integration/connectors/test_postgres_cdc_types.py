@@ -367,6 +367,7 @@ def test_array_of_array_domain_is_a_nested_array(sandbox: Sandbox) -> None:
     assert copied.rows == [(0, [["a", "b c"], None, []])]
 
 
+@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg")
 def test_typed_columns_reach_iceberg_unchanged(sandbox: Sandbox, tmp_path: Path) -> None:
     from pyiceberg.catalog.sql import SqlCatalog

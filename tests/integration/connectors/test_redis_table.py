@@ -400,7 +400,7 @@ def test_replay_deletes_the_rows_that_a_failed_attempt_wrote(
     assert client.keys() == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_cached_lookup_join_and_upsert_sink_survive_a_killed_slot(
     redis: Service, client: Any, tmp_path: Path
 ) -> None:

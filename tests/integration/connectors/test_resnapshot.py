@@ -156,6 +156,7 @@ def mirrors(*names: object) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("mirror", names, indirect=True)
 
 
+@pytest.mark.extended(except_for=["postgresql-iceberg"])
 @mirrors("postgresql-iceberg", "mariadb-delta")
 def test_resnapshot_after_truncate_removes_deleted_rows_and_continues(mirror: Mirror) -> None:
     job = mirror.start(CHECKPOINTS)

@@ -126,6 +126,7 @@ def test_messages_without_known_schema_are_emitted_to_side_output(
     assert f"cannot fetch schema {2**30}" in records[2]
 
 
+@pytest.mark.extended
 def test_incompatible_schema_or_unknown_schema_id_raises_an_error(registry: str) -> None:
     subject = f"{uuid4()}-value"
     AvroWriter.for_generic(subject, schema_of(id="string"), registry).serialize({"id": "a"})

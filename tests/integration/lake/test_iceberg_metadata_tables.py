@@ -113,6 +113,7 @@ def test_metadata_tables_agree_with_pyiceberg(catalog: CatalogLoader) -> None:
     assert query(tables, "SELECT * FROM unused$entries") == []
 
 
+@pytest.mark.extended
 def test_metadata_tables_are_read_only_and_not_listed(catalog: CatalogLoader) -> None:
     tables = session(catalog, EnvironmentSettings.in_batch_mode())
     for statement, message in (

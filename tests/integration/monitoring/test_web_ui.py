@@ -160,6 +160,7 @@ def test_job_page_draws_job_graph(browser: Browser, site: Site, endless: str) ->
     browser.wait(lambda: records() > before, "more records")
 
 
+@pytest.mark.extended
 def test_enter_key_opens_the_details_of_the_focused_job_vertex(
     browser: Browser, site: Site, endless: str
 ) -> None:
@@ -187,6 +188,7 @@ def test_busy_vertex_is_marked_as_the_bottleneck(
     assert re.search(r"\d%", browser.find("[aria-label=Vertices] tr", "BOTTLENECK").text)
 
 
+@pytest.mark.extended
 def test_subtask_rate_is_not_computed_from_the_previously_selected_vertex(
     browser: Browser, site: Site, endless: str
 ) -> None:
@@ -330,7 +332,7 @@ def test_job_page_buttons_take_a_savepoint_rescale_the_job_and_stop_it(
     assert len(list(tmp_path.glob("savepoint-*"))) == 2
 
 
-@pytest.mark.extended(except_for=["  "])
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["  ", "long " * 200, "日本語 \u202e🚀", "constructor"])
 def test_job_with_unusual_name_is_listed_and_displayed(
     browser: Browser, site: Site, name: str
@@ -508,6 +510,7 @@ def with_an_error_that_comes_again(manager: JobManager) -> Any:
     return create_app(manager, Configuration(), token=None)
 
 
+@pytest.mark.extended
 def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
     with served(with_an_error_that_comes_again) as port:
         diagnosis = "Restarted 3 times for the same error: ValueError"
@@ -520,6 +523,7 @@ def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
         browser.find(".notice code", "flow logs")
 
 
+@pytest.mark.extended
 def test_missing_slots_are_shown_on_overview_and_job_page(browser: Browser) -> None:
     with served(with_an_error_that_comes_again) as port:
         for page, selector in (
@@ -567,6 +571,7 @@ def test_job_page_groups_repeated_exceptions_and_shows_their_count(browser: Brow
         assert len(browser.all("pre.trace")) == 2
 
 
+@pytest.mark.extended
 def test_charts_have_axes_gaps_and_a_readout(browser: Browser) -> None:
     with served(with_a_past) as port:
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}")

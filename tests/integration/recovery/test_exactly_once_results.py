@@ -131,7 +131,7 @@ def test_results_are_exactly_once_after_processes_are_killed(
     assert written(out) == list(range(NUMBERS))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_slot_loss_does_not_affect_other_jobs(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

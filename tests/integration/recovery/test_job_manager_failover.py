@@ -221,6 +221,7 @@ def test_collect_fails_when_in_flight_results_are_lost_in_failover(
         list(results)
 
 
+@pytest.mark.extended
 def test_job_manager_reports_locked_or_corrupt_storage_directory(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

@@ -17,7 +17,7 @@ from flowyarn.testing import OperatorHarness
 from tests.support.sql.stepwise import StepwiseQuery
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_join_ignores_many_unknown_retractions(time_limit: TimeLimit) -> None:
     sql = "SELECT * FROM (SELECT k, CAST(v AS DOUBLE) AS x FROM c) AS c JOIN d ON c.k = d.k"
     with StepwiseQuery(sql, {}) as query:

@@ -254,13 +254,7 @@ def hot_key(inputs: int, rows: int, pattern: str) -> Iterator[Step]:
             yield start // 2
 
 
-@pytest.mark.extended(
-    except_for=[
-        "rocksdb-lagging-over_range",
-        "rocksdb-lagging-outer_interval_join",
-        "rocksdb-lagging-temporal_join",
-    ]
-)
+@pytest.mark.extended(except_for=["rocksdb-lagging-outer_interval_join"])
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FUNCTIONS)
 @pytest.mark.parametrize("pattern", ["lagging", "ties", "stragglers"])

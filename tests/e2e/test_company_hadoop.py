@@ -6,6 +6,7 @@ This module uses a separate cluster, which identifies users by their Kerberos ti
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from company import JOB_SIZES, SIZES, Company, application_of, running_company, succeeded
@@ -16,8 +17,8 @@ pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")
-def company() -> Iterator[Company]:
-    with running_company("--kerberos", "--ha", "--https") as company:
+def company(default_client: Path) -> Iterator[Company]:
+    with running_company(default_client, "--kerberos", "--ha", "--https") as company:
         yield company
 
 

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+from client_environment import create_client_environment
 from company import JOB_SIZES, Company, application_of, running_company, succeeded
 from hive import MetastoreServer
 from processes import await_condition
@@ -47,10 +49,18 @@ print(table.last_sequence_number, len(table.snapshots()), *ids)
 """
 
 
+@pytest.fixture(scope="module")
+def client(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return create_client_environment(tmp_path_factory.mktemp("lake") / "client", "iceberg")
+
+
 @pytest.fixture
-def company(web_pages: str) -> Iterator[Company]:
+def company(client: Path, web_pages: str) -> Iterator[Company]:
     """Start a cluster with a Hive Metastore, and point Alice at its `hive-site.xml`."""
-    with running_company(f"--kerberos={web_pages}") as company, service_directory() as directory:
+    with (
+        running_company(client, f"--kerberos={web_pages}") as company,
+        service_directory() as directory,
+    ):
         # The Metastore's account cannot access the cluster's directories.
         client_conf = directory / "given"
         client_conf.mkdir(mode=0o755)

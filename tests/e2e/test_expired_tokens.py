@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import psutil
 import pytest
@@ -22,8 +23,10 @@ LIFE_S = 120
 
 
 @pytest.fixture(scope="module")
-def company() -> Iterator[Company]:
-    with running_company("--kerberos", "--token-life", str(LIFE_S)) as company:
+def company(default_client: Path) -> Iterator[Company]:
+    with running_company(default_client, "--kerberos", "--token-life", str(LIFE_S)) as company:
+        # Fill the client's cache. Otherwise a session's token could expire during the packing.
+        succeeded(company.alice.flow("publish-env", company.new_directory()))
         yield company
 
 

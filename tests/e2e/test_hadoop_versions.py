@@ -214,7 +214,7 @@ def test_replaced_application_master_leaves_the_files_of_its_successor(
 @contextmanager
 def kerberized(client: Path, *options: str) -> Iterator[Company]:
     """Run Hadoop 3.1 with Kerberos."""
-    with running_company("--release=3.1.4", "--stock", *options, client_prefix=client) as company:
+    with running_company(client, "--release=3.1.4", "--stock", *options) as company:
         company.alice.environ["XDG_CACHE_HOME"] = str(client.parent / "cache")
         yield company
 

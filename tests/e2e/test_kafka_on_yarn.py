@@ -68,7 +68,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
         stack.callback(shutil.rmtree, directory, ignore_errors=True)
         client = create_client_environment(directory / "client", "kafka")
         if request.param == "kerberos":
-            running = running_company("--kerberos", *NODES, client_prefix=client)
+            running = running_company(client, "--kerberos", *NODES)
             company = stack.enter_context(running)
             user, keytab = company.alice, company.home / "kerberos" / "alice.keytab"
             realm = add_broker_principal(company.home / "kerberos", services / "realm")

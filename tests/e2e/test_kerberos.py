@@ -14,7 +14,7 @@ from ledger import SUPERVISOR
 
 @pytest.fixture(scope="module")
 def company(default_client: Path) -> Iterator[Company]:
-    with running_company("--kerberos", "--nodes", "1", client_prefix=default_client) as cluster:
+    with running_company(default_client, "--kerberos", "--nodes", "1") as cluster:
         yield cluster
 
 

@@ -7,6 +7,7 @@ import os
 import shutil
 import tarfile
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
@@ -55,15 +56,21 @@ class Session(NamedTuple):
         return json.loads(ran.stdout.partition("found ")[2].splitlines()[0])
 
 
+@pytest.fixture(scope="module")
+def client(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A default install. No other module uses its cache, because a test reads the cache."""
+    return create_client_environment(tmp_path_factory.mktemp("glibc") / "client")
+
+
 @pytest.fixture(scope="module", params=["2.17", "2.28"])
-def session(request: pytest.FixtureRequest) -> Iterator[Session]:
+def session(request: pytest.FixtureRequest, client: Path) -> Iterator[Session]:
     if shutil.which("micromamba") is None:
         pytest.skip("needs micromamba")
     directory = scratch_directory()
-    home, client = directory / "hadoop", create_client_environment(directory / "client")
+    home = directory / "hadoop"
     try:
         with running_cluster(home, "--glibc", request.param, "--nodes", "1"):
-            users, cache = directory / "users", directory / "cache"
+            users, cache = directory / "users", client.with_name("cache")
             user = Hadoop(home / "conf", home / "bin", users, cache, client).user()
             started = user.yarn_session("-d", "-n", 1, "-jm", 1024, "-tm", 2048, timeout=400)
             assert started.returncode == 0, started.stderr

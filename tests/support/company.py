@@ -131,8 +131,14 @@ def _active(states: str) -> str:
 
 
 @contextmanager
-def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[Company]:
-    """Run a dedicated cluster, passing `kind` as options to `scripts/hadoop start`."""
+def running_company(client_prefix: Path, *options: str) -> Iterator[Company]:
+    """Run a dedicated cluster.
+
+    Args:
+        client_prefix: The virtual environment of the users' commands. Its packed archives are
+            cached in the sibling directory `cache`.
+        options: The options of `scripts/hadoop start`.
+    """
     directory = scratch_directory()
     try:
         if there := os.environ.get("FLOWYARN_E2E_COMPANY"):
@@ -144,8 +150,8 @@ def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[C
             return
         home = directory / "hadoop"
         require("krb5kdc", "kadmin.local", "kinit")
-        with running_cluster(home, *kind):
-            cache = (client_prefix.parent if client_prefix else directory) / "cache"
+        with running_cluster(home, *options):
+            cache = client_prefix.with_name("cache")
             yield Company(home, directory / "users", cache, client_prefix)
     finally:
         shutil.rmtree(directory, ignore_errors=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, nullcontext, suppress
 from pathlib import Path
@@ -193,15 +192,16 @@ def test_large_messages_pass_the_relay_unchanged(secured: Secured) -> None:
 def test_keytab_login_outlives_its_tickets(
     secured: Secured, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "short.conf").write_text("[libdefaults]\nticket_lifetime = 4s\nclockskew = 1\n")
+    (tmp_path / "short.conf").write_text("[libdefaults]\nticket_lifetime = 30s\nclockskew = 1\n")
     monkeypatch.setenv("KRB5_CONFIG", f"{tmp_path}/short.conf:{secured.realm}/krb5.conf")
+    expected_id = cluster_id(secured.settings())
+    # This ticket is newer than the keytab's, so its expiry shows that both have expired.
     subprocess.run(["kinit", "-kt", secured.realm / "flow.keytab", "flow"], check=True)
     with_ticket = client_properties(secured.properties)
-    assert cluster_id(secured.settings()) == cluster_id(with_ticket)
-    time.sleep(6)  # until both logins' tickets have expired
+    assert cluster_id(with_ticket) == expected_id
     with pytest.raises(InputError, match="expired"):
-        cluster_id(with_ticket)
-    assert cluster_id(secured.settings())
+        await_condition(lambda: cluster_id(with_ticket) != expected_id, pause_s=2)
+    assert cluster_id(secured.settings()) == expected_id
 
 
 @pytest.mark.extended(except_for=["principal"])

@@ -47,7 +47,7 @@ FIELDS = DataTypes.ROW(
 )
 #: Values of the partition column. The second value must be escaped in paths.
 KEYS = ("plain", "a b/c%=ü", None)
-#: More rows than the job can write while it is throttled.
+#: More rows than the throttled job can write within the time limit of a test.
 COUNT = 60_000
 #: A file age beyond Spark's default retention (3 days for Iceberg, 7 for Delta).
 OLD_S = 8 * 24 * 60 * 60
@@ -208,12 +208,14 @@ def test_spark_can_compact_and_clean_up_a_table_while_streaming_jobs_write_and_r
 
     def slow(number: int) -> Row:
         if not hurry.exists():
-            time.sleep(0.02)
+            time.sleep(0.05)
         return Row(id=number, k=KEYS[number % len(KEYS)])
 
     def environment() -> StreamExecutionEnvironment:
         env = cluster.environment(parallelism)
-        env.enable_checkpointing(1_000)
+        # Each checkpoint adds a file per subtask and partition. If the job adds files faster than
+        # Spark compacts them, every turn takes longer than the previous one.
+        env.enable_checkpointing(4_000)
         env.set_restart_strategy(RestartStrategies.fixed_delay_restart(10, 50))
         return env
 

@@ -370,9 +370,9 @@ def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Secti
         "On a backlog in Kafka, flowyarn's SQL jobs need {} times Flink's CPU.": sql,
         "A Python job needs {} times the CPU of its Java version on Flink.": with_json,
         "With msgspec instead of `json`, the factor is {}.": with_msgspec,
-        "PyFlink needs {} times flowyarn's CPU for the Python job.": [
-            1 / ratio for ratio in production.ratios(PYFLINK, "cpu").values()
-        ],
+        "The Python job needs {} times PyFlink's CPU.": list(
+            production.ratios(PYFLINK, "cpu").values()
+        ),
     }
     sentences = [claim.format(_range(ratios)) for claim, ratios in claims.items() if ratios]
     if overloaded := _overloaded_cases(production, FLINK):
@@ -383,16 +383,16 @@ def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Secti
 
     losses = sorted((c for c in comparisons if worst_ratio(c) > 1), key=worst_ratio, reverse=True)
     if losses:
-        sentences.append(f"In its worst loss, flowyarn needs {_worst_case(losses[0])}.")
+        sentences.append(f"flowyarn's worst measured ratio is {_worst_case(losses[0])}.")
     if (to_flink_losses := [c for c in losses if c.peer == FLINK]) and losses[0].peer != FLINK:
-        sentences.append(f"In its worst loss to Flink, it needs {_worst_case(to_flink_losses[0])}.")
+        sentences.append(f"Against Flink, the worst is {_worst_case(to_flink_losses[0])}.")
     return textwrap.fill(" ".join(sentences), 100, break_on_hyphens=False)
 
 
 def _worst_case(comparison: _Comparison) -> str:
     case = comparison.worst_first[0]
     metric = _METRICS[comparison.metric]
-    metric = metric if metric.startswith("CPU") else metric.lower()
+    metric = metric if metric.startswith("CPU") else metric.replace("Time", "elapsed time").lower()
     cost = f"{factor(comparison.ratios[case])} times {comparison.peer}'s {metric}"
     # The cases of the recovery benchmark describe themselves, unlike "q11".
     name = case if comparison.section == "recovery" else f"{comparison.title}, {case}"

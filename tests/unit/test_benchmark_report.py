@@ -155,8 +155,8 @@ def test_readme_states_the_worst_loss_and_the_worst_loss_to_flink(
     sections["tpch"].series += [_series("q9", "flowyarn", 9), _series("q9", "DuckDB", 1)]
     page.render(sections, root)
     readme = " ".join((root / page.README).read_text().split())
-    assert """needs 9.0 times DuckDB's CPU time, in the benchmark "TPC-H, q9".""" in readme
-    assert "loss to Flink, it needs 8.0 times Flink's CPU time, in the benchmark" in readme
+    assert """ratio is 9.0 times DuckDB's CPU time, in the benchmark "TPC-H, q9".""" in readme
+    assert "the worst is 8.0 times Flink's CPU time, in the benchmark" in readme
 
 
 def test_readme_states_the_python_job_with_each_json_library(

@@ -73,6 +73,7 @@ PARTS = {
 #: The skips that no installation can avoid. Any other skip makes its part incomplete.
 EXPECTED_SKIPS = {
     "needs atomic renames, which object stores lack",
+    "needs a Metastore with Kerberos",  # the same test also runs with one
     # On the newest Python:
     "needs Python 3.11 in .venv",
     "needs a system Python of the version in .venv",

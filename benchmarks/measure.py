@@ -213,6 +213,11 @@ def memory_mib(pid: int) -> float:
     return total_kib / 1024
 
 
+def process_tree(pid: int) -> list[int]:
+    """Return the IDs of a running process and its descendants, parents first."""
+    return [int(directory.name) for directory, _ in _tree(pid)]
+
+
 def _tree(pid: int) -> list[tuple[Path, list[str]]]:
     """Return the directory in /proc and the `stat` fields of a process and its descendants."""
     processes = [(directory, fields) for directory, _, fields in _stats(Path("/proc"))]

@@ -35,6 +35,7 @@ SECTIONS = (
     "tpch",
     "latency",
     "recovery",
+    "large-state",
     "startup",
     "yarn",
 )

@@ -61,6 +61,7 @@ _METRICS = {
     "cores": "CPU usage",
     "p99": "p99 latency",
     "memory": "Memory",
+    "bytes": "HDFS traffic",
 }
 #: The metrics whose name in a sentence differs from their title in a table.
 _METRICS_IN_SENTENCES = {"wall": "wall time", "time": "elapsed time", "memory": "memory"}
@@ -88,6 +89,7 @@ _LAYOUTS = {
     "recovery": _Layout(
         "Recovery and checkpoints", (FLINK,), {"time": "s"}, False, has_descriptive_cases=True
     ),
+    "large-state": _Layout("4 GB of state in HDFS", (FLINK,), {"time": "s", "bytes": "MB"}, False),
     "startup": _Layout("Local startup", (PYFLINK, BYTEWAX, FLINK), {"wall": "s"}, False),
     "yarn": _Layout("Startup on YARN", (), {"wall": "s"}, False),
 }

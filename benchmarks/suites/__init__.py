@@ -39,12 +39,12 @@ SUITES = {
     "tpch": Suite("tpch", "CPU time of TPC-H in batch mode", 1),
     "latency": Suite("latency", "Latency of a keyed sum across two slot processes"),
     "recovery": Suite("recovery", "Time of recovery, checkpoints, failover and rescaling"),
+    "large-state": Suite("large_state", "Time and bytes of operations on 4 GB of state in HDFS"),
     "startup": Suite("startup", "Wall time of a local job on ten lines"),
     "yarn": Suite("yarn", "Time until a job runs on YARN"),
     "regression": Suite("regression", "CPU time of DataStream jobs relative to --baseline", 5),
     "models": Suite("models", "CPU time and latency of models, relative to their libraries"),
     "scale": Suite("scale", "CPU time of the JobManager with up to 10,000 subtasks", 1),
-    "large-state": Suite("large_state", "Recovery and rescaling with 10 GB of state", 1),
     "mirror": Suite("mirror", "CPU time of reading an Iceberg table after 1,440 commits", 21),
     "time-limits": Suite("time_limits", "Recovery times and other durations that tests record", 1),
 }

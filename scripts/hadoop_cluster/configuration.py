@@ -212,6 +212,8 @@ def write_directory(directory: Path, files: Mapping[str, Mapping[str, object]]) 
     for server in ("hdfs", "datanode"):
         (directory / "webapps" / server).mkdir(parents=True, exist_ok=True)
     (directory / "log4j.properties").write_text(_LOG4J)
+    # By default, the DataNode's byte counters can be 10 s old, which would delay the benchmarks.
+    (directory / "hadoop-metrics2-datanode.properties").write_text("*.period=1\n")
     for name, values in files.items():
         properties = "".join(
             f"  <property><name>{key}</name><value>{escape(str(value))}</value></property>\n"

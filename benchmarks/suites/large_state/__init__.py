@@ -1,0 +1,188 @@
+"""Time and bytes of checkpoints, savepoints, recovery and rescaling with 4 GB of state in HDFS.
+
+The DataNode counts the bytes, so the figures do not depend on either system's own metrics. `TMPDIR`
+needs 25 GB.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree
+
+from benchmarks import systems
+from benchmarks.options import Options
+from benchmarks.results import FLINK, FLOWYARN, WRONG, Section, Series
+from benchmarks.suites.large_state.clusters import Cluster, FlinkCluster, FlowyarnCluster
+from benchmarks.suites.recovery.checkpoints import await_job
+from benchmarks.suites.yarn import hadoop
+from flowyarn.hadoop import hdfs
+
+_TITLES = {
+    "checkpoint": "Checkpoint at 1 % churn",
+    "native": "Native savepoint",
+    "canonical": "Canonical savepoint",
+    "slot": "Recovery from a failed slot",
+    "taskmanager": "Recovery from a lost TaskManager",
+    "rescaling": "Rescaling from 2 to 3",
+}
+#: The highest acceptable ratio of flowyarn's time to Flink's, if it is not 1.
+_TARGETS = {_TITLES["canonical"]: 2.0}
+#: Checkpoints are measured more often than other cases, because some of them follow a compaction.
+_CHECKPOINTS_PER_ROUND = 3
+_TIMEOUT_S = 1_800
+#: A cluster that uses less CPU than this has finished its compactions and JIT compilations.
+_IDLE_CORES = 0.35
+
+
+def run(options: Options) -> Iterator[Series]:
+    """Fill one job per system with state, and measure the operations on it in turn."""
+    cases = options.cases(_TITLES)
+    included = options.included(FLOWYARN, FLINK)
+    systems.install(included)
+    keys = 20_000 if options.quick else 4_000_000
+    with tempfile.TemporaryDirectory(prefix="fy-large-") as directory, hadoop(directory):
+        for system in included:
+            with _running_job(system, Path(directory, system), keys) as job:
+                results = [job.measure(case, system, options.rounds) for case in cases]
+                is_right = job.verify()
+            for series in results:
+                series.records, series.is_checked = keys, is_right
+                series.error = None if is_right else f"{WRONG}a key has lost its value"
+            yield from results
+
+
+def missed_targets(section: Section) -> Iterator[str]:
+    """Yield the cases that take too long relative to Flink."""
+    for case, ratio in section.ratios(FLINK, "time").items():
+        if ratio > (target := _TARGETS.get(case, 1.0)):
+            yield f"{case} takes {ratio:.2f} times as long as on Flink; the target is {target:g}"
+
+
+@contextmanager
+def _running_job(system: str, directory: Path, keys: int) -> Iterator[_Job]:
+    """Run a job with all its state checkpointed, on a cluster with a spare TaskManager."""
+    url = f"{_hadoop_property('core', 'fs.defaultFS')}/large-state"
+    cluster_type = FlowyarnCluster if system == FLOWYARN else FlinkCluster
+    cluster = cluster_type(directory, f"{url}/checkpoints")
+    try:
+        for role in ("jobmanager", "taskmanager", "taskmanager", "taskmanager"):
+            cluster.start(role)
+        cluster.submit(keys)
+        job = _Job(cluster, f"{url}/savepoints")
+        job.run_round(0)
+        job.settle()
+        yield job
+    finally:
+        cluster.stop()
+    hdfs.filesystem(url).rm(url, recursive=True)
+
+
+class _Job:
+    """The operations on a running job."""
+
+    def __init__(self, cluster: Cluster, savepoints: str) -> None:
+        self._cluster, self._savepoints = cluster, savepoints
+        self._parallelism, self._round = 2, 0
+
+    def measure(self, case: str, system: str, rounds: int) -> Series:
+        """Repeat an operation. A rescaling changes the job, so it is measured once."""
+        count = {"checkpoint": _CHECKPOINTS_PER_ROUND * rounds, "rescaling": 1}.get(case, rounds)
+        costs = [self._measure_once(case) for _ in range(count)]
+        times_s, megabytes = map(list, zip(*costs, strict=True))
+        return Series(_TITLES[case], system, {"time": times_s, "bytes": megabytes})
+
+    def _measure_once(self, case: str) -> tuple[float, float]:
+        cluster = self._cluster
+        if case == "checkpoint":
+            self._round += 1
+            self.run_round(self._round)
+            return self._cost(self._checkpoint)
+        if case in ("native", "canonical"):
+            body = {"target-directory": self._savepoints, "formatType": case.upper()}
+            cost = self._cost(lambda: self._trigger("savepoints", body))
+            hdfs.filesystem(self._savepoints).rm(self._savepoints, recursive=True)
+            return cost
+        self.settle()
+        pid = int((cluster.control / "running-1").read_text())
+        if case == "slot":
+            return self._restart_cost(lambda: cluster.fail_task(pid))
+        if case == "taskmanager":
+            cost = self._restart_cost(lambda: cluster.lose_task_manager(pid))
+            cluster.replace_task_manager()
+            return cost
+        self._parallelism = 3
+        return self._restart_cost(lambda: cluster.rescale(self._parallelism))
+
+    def run_round(self, name: int | str) -> None:
+        self._await_subtasks("done", (self._cluster.control / f"request-{name}").touch)
+
+    def settle(self) -> None:
+        """Take a checkpoint that contains the results of all pending compactions."""
+        for _ in range(2):
+            self._await_idle()
+            self._checkpoint()
+
+    def verify(self) -> bool:
+        self.run_round("read")
+        return not (self._cluster.control / "wrong").exists()
+
+    def _cost(self, operation: Callable[[], object]) -> tuple[float, float]:
+        """Return the seconds of an operation, and the megabytes that HDFS wrote and read."""
+        self._await_idle()
+        bytes_before, start_s = _data_node_bytes(), time.monotonic()
+        operation()
+        elapsed_s = time.monotonic() - start_s
+        return elapsed_s, (_data_node_bytes() - bytes_before) / 1e6
+
+    def _restart_cost(self, cause: Callable[[], object]) -> tuple[float, float]:
+        return self._cost(lambda: self._await_subtasks("running", cause))
+
+    def _await_subtasks(self, marker: str, cause: Callable[[], object]) -> None:
+        """Call `cause`, and wait until every subtask has created a new marker file."""
+        files = [self._cluster.control / f"{marker}-{index}" for index in range(self._parallelism)]
+        for file in files:
+            file.unlink(missing_ok=True)
+        cause()
+        await_job(lambda: all(file.exists() for file in files), _TIMEOUT_S)
+
+    def _await_idle(self) -> None:
+        def is_idle() -> bool:
+            os.sync()
+            start_s = self._cluster.cpu_s()
+            time.sleep(1)
+            return self._cluster.cpu_s() - start_s < _IDLE_CORES
+
+        await_job(is_idle, _TIMEOUT_S)
+
+    def _checkpoint(self) -> None:
+        self._trigger("checkpoints", {})
+
+    def _trigger(self, resource: str, body: dict[str, Any]) -> None:
+        rest, path = self._cluster.rest, f"{self._cluster.job_path}/{resource}"
+        status = f"{path}/{rest.post(path, body).json()['request-id']}"
+        await_job(lambda: rest.get(status)["status"]["id"] == "COMPLETED", _TIMEOUT_S)
+        result = rest.get(status)["operation"]
+        assert not (result.get("failure-cause") or result.get("failureCause")), result
+
+
+def _hadoop_property(site: str, name: str) -> str:
+    file = Path(os.environ["HADOOP_CONF_DIR"], f"{site}-site.xml")
+    return ElementTree.parse(file).findtext(f"property[name='{name}']/value", "")
+
+
+def _data_node_bytes() -> int:
+    """Return the bytes that the DataNode has written and read so far."""
+    time.sleep(1.5)  # the DataNode caches its metrics for a second
+    address = _hadoop_property("hdfs", "dfs.datanode.http.address")
+    query = "qry=Hadoop:service=DataNode,name=DataNodeActivity-*"
+    with urllib.request.urlopen(f"http://{address}/jmx?{query}") as response:
+        [activity] = json.load(response)["beans"]
+    return int(activity["BytesWritten"] + activity["BytesRead"])

@@ -77,4 +77,11 @@ def _lines(content: dict[str, Any]) -> Iterator[str]:
             state_kind = f"{state['kind']} by key" if state["keyed"] else state["kind"]
             size = f"{state['entries']:,} entries, {state['bytes']:,} bytes"
             classes = f"; needs {', '.join(state['classes'])}" if state["classes"] else ""
+            if "states" in state:
+                state_kind, size = (
+                    "files",
+                    f"about {state['entries']:,} rows, {state['bytes']:,} bytes",
+                )
             yield f"    {state['name']} ({state_kind}): {size}{classes}"
+            for contained in state.get("states", ()):
+                yield f"        {contained['name']} ({contained['kind']} by key)"

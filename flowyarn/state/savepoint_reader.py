@@ -10,12 +10,14 @@ from flowyarn.errors import StateError
 from flowyarn.io.filesystems import absolute
 from flowyarn.state.savepoint_state import SavepointState
 from flowyarn_engine.checkpoint.metadata_pb2 import (
-    BROADCAST,
     CheckpointMetadata,
     OperatorMetadata,
     StateSection,
 )
 from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
+from flowyarn_engine.checkpoint.sections import from_message
+from flowyarn_engine.checkpoint.stored_database import StoredDatabase
+from flowyarn_engine.state.snapshot import DATABASE, StateInfo
 
 
 class SavepointReader:
@@ -30,6 +32,10 @@ class SavepointReader:
 
     The reader never executes code that a savepoint refers to, so it is safe to use on untrusted
     savepoints.
+
+    The keyed state of a native savepoint or an incremental checkpoint consists of RocksDB's files.
+    Each pass over such a state downloads the files from HDFS or S3 to a temporary directory, for
+    one subtask at a time. Local files are read in place.
 
     Args:
         path: The savepoint directory.
@@ -66,11 +72,11 @@ class SavepointReader:
         return describe(self.path)
 
     def states(self) -> list[SavepointState]:
-        """Return all states of all operators."""
+        """Return all states of all operators. States in RocksDB's files may be empty."""
         return [
-            SavepointState(self.path, operator, sections)
+            SavepointState(self.path, operator, state, sections)
             for operator in self._content.operators
-            for sections in _by_state(operator)
+            for state, sections in _by_state(self.path, operator)
         ]
 
     def state(
@@ -99,8 +105,6 @@ class SavepointReader:
             states = matching
             matching = [candidate for candidate in states if candidate.name == name]
             if not matching:
-                for state in states:
-                    state.check()
                 state_names = [candidate.name for candidate in states]
                 suffix = "" if operator is None else f" in operator {operator}"
                 raise _unknown(f"{self.path} has no state {name!r}{suffix}", name, state_names)
@@ -150,17 +154,24 @@ def _unknown(message: str, name: str, available: list[str]) -> StateError:
     )
 
 
-def _by_state(operator: OperatorMetadata) -> Iterator[list[StateSection]]:
-    """Yield each state's sections (the locations of its data), collected from all subtasks."""
-    by_state: dict[tuple[str, int], list[StateSection]] = {}
+def _by_state(
+    directory: str, operator: OperatorMetadata
+) -> Iterator[tuple[StateInfo, list[StateSection]]]:
+    """Yield each state with its sections (the locations of its data) from all subtasks."""
+    by_state: dict[tuple[str, str], tuple[StateInfo, list[StateSection]]] = {}
     for subtask in operator.subtasks:
-        subtask_sections: dict[tuple[str, int], list[StateSection]] = {}
+        # Broadcast state is the same in all subtasks, so one copy is enough.
+        complete = {identity for identity in by_state if identity[1] == "broadcast"}
         for section in subtask.sections:
-            subtask_sections.setdefault((section.name, section.distribution), []).append(section)
-        for identity, sections in subtask_sections.items():
-            if identity not in by_state:
-                by_state[identity] = sections
-            elif identity[1] != BROADCAST:
-                # Broadcast state is the same in all subtasks, so one copy is enough.
-                by_state[identity] += sections
+            for state in _states_in(directory, section):
+                identity = state.name, state.distribution
+                if identity not in complete:
+                    by_state.setdefault(identity, (state, []))[1].append(section)
     yield from by_state.values()
+
+
+def _states_in(directory: str, section: StateSection) -> list[StateInfo]:
+    if section.content != DATABASE:
+        return [from_message(section, "").state]
+    tables = StoredDatabase(directory, section).tables
+    return list({table.state.name: table.state for table in tables}.values())

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.errors import StateError
-from flowyarn.state.pieces import check_readable, pieces_of
-from flowyarn_engine.checkpoint.metadata_pb2 import (
-    BROADCAST,
-    KEYED,
-    OperatorMetadata,
-    StateSection,
-)
-from flowyarn_engine.checkpoint.sections import from_message
+from flowyarn.state.databases import Chunk, chunks_in, serialized_runs
+from flowyarn_engine.checkpoint.metadata_pb2 import OperatorMetadata, StateSection
+from flowyarn_engine.checkpoint.pieces import pieces_of
+from flowyarn_engine.checkpoint.stored_database import StoredDatabase
 from flowyarn_engine.operators.sources.operator import SPLITS_STATE
 from flowyarn_engine.state.backends import TIMERS
 from flowyarn_engine.state.pickled_records import Fields, records_in
-from flowyarn_engine.state.snapshot import Piece, StateInfo
+from flowyarn_engine.state.snapshot import DATABASE, StateInfo
 from flowyarn_engine.state.types import SHAPE_SEPARATOR
 
 if TYPE_CHECKING:
@@ -48,26 +45,34 @@ class SavepointState:
     Args:
         directory: The savepoint directory.
         operator: The metadata of the operator that owns the state.
-        sections: The sections of the savepoint that contain the state.
+        state: The metadata of the state.
+        sections: The sections of the savepoint that contain the state. A section can be a RocksDB
+            database that also contains other states.
 
     Attributes:
         operator: The operator's uid, or its name if it has no uid.
         operator_id: The operator ID.
         name: The state name.
         kind: The distribution across subtasks: "keyed", "list", "union" or "broadcast".
-        entries: The number of keys, timers or items.
         column_names: The column names. See `schema`.
     """
 
     def __init__(
-        self, directory: str, operator: OperatorMetadata, sections: list[StateSection]
+        self,
+        directory: str,
+        operator: OperatorMetadata,
+        state: StateInfo,
+        sections: list[StateSection],
     ) -> None:
         self.operator = operator.uid or operator.name
         self.operator_id = operator.id
-        self.name = sections[0].name
-        self.kind = from_message(sections[0], operator.id).state.distribution
-        self.entries = sum(section.entries for section in sections)
-        self.column_names = _column_names(sections[0])
+        self.name = state.name
+        self.kind = state.distribution
+        self.column_names = _column_names(state)
+        self._state = state
+        self._entries: int | None = None
+        if all(section.content != DATABASE for section in sections):
+            self._entries = sum(section.entries for section in sections)
         self._directory = directory
         self._sections = sections
         self._operator = operator
@@ -76,13 +81,16 @@ class SavepointState:
     def __str__(self) -> str:
         return f"{self.name} ({self.kind}) of {self.operator}"
 
-    def check(self) -> None:
-        """Check that the state is in a readable format.
+    @property
+    def entries(self) -> int:
+        """The number of keys, timers or items.
 
-        Raises:
-            StateError: If the state belongs to a snapshot in a state backend's native format.
+        RocksDB's files do not store this number. For a native savepoint or an incremental
+        checkpoint, the first access therefore reads the state, unless it has already been read.
         """
-        check_readable(self._directory, self._sections)
+        if self._entries is None:
+            return sum(chunk.entries for chunk in self._chunks())
+        return self._entries
 
     @property
     def schema(self) -> pa.Schema:
@@ -144,7 +152,7 @@ class SavepointState:
         from flowyarn.state.columns import Column
 
         if self._column_types is None:
-            is_map = self._sections[0].content == "map"
+            is_map = self._state.content == "map"
             inferred = {name: Column(maps=is_map and name == "value") for name in self.column_names}
             for columns in self.columns():
                 with self._without_cycles():
@@ -199,7 +207,6 @@ class SavepointState:
             A dict from column name to a list of values for each batch. Objects are represented as
             `Record` instances.
         """
-        self.check()
         names = self.column_names
         gathered: Columns = {name: [] for name in names}
         batch_bytes = row_bytes = 0
@@ -222,12 +229,12 @@ class SavepointState:
     def _decoded_parts(self) -> Iterator[tuple[tuple[list[Any], ...], bool, int]]:
         """Yield columns, whether their first row continues a collection, and their stored size."""
         sql_state = None
-        for piece in pieces_of(self._directory, self._sections):
-            shape = piece.state.type.partition(SHAPE_SEPARATOR)[2]
-            is_collection = piece.state.content in ("list", "map")
-            piece_bytes = len(piece.data)  # counted with the first part
-            for part in _parts(piece):
-                is_continued = is_collection and len(part[0]) > piece.entries  # see `Piece.entries`
+        for chunk in self._chunks():
+            shape = chunk.state.type.partition(SHAPE_SEPARATOR)[2]
+            is_collection = chunk.state.content in ("list", "map")
+            chunk_bytes = chunk.size  # counted with the first part
+            for part in _parts(chunk):
+                is_continued = is_collection and len(part[0]) > chunk.entries  # see `Piece.entries`
                 runs: Iterable[tuple[list[Any], int]] = [(part[-1], 0)]
                 if shape:
                     from flowyarn.state.sql_state import SqlState
@@ -238,8 +245,27 @@ class SavepointState:
                 for values, loaded_bytes in runs:
                     end = start + len(values)
                     keys = (column[start:end] for column in part[:-1])
-                    yield (*keys, values), is_continued, piece_bytes + loaded_bytes
-                    start, is_continued, piece_bytes = end, False, 0
+                    yield (*keys, values), is_continued, chunk_bytes + loaded_bytes
+                    start, is_continued, chunk_bytes = end, False, 0
+
+    def _chunks(self) -> Iterator[Chunk]:
+        """Yield the chunks of all sections, with at most one open database. Count their entries."""
+        entries = 0
+        for is_database, sections in groupby(self._sections, lambda it: it.content == DATABASE):
+            chunks: Iterator[Chunk]
+            if is_database:
+                databases = (StoredDatabase(self._directory, section) for section in sections)
+                chunks = (chunk for it in databases for chunk in chunks_in(it, self.name))
+            else:
+                chunks = (
+                    Chunk(piece.state, piece.entries, len(piece.data), records_in(piece.data))
+                    for piece in pieces_of(self._directory, sections)
+                )
+            for chunk in chunks:
+                entries += chunk.entries
+                yield chunk
+        if self._entries is None:
+            self._entries = entries
 
     def _collection_entries(self) -> Iterator[bytes]:
         """Yield the serialized chunks of the large collections of a SQL operator."""
@@ -247,6 +273,9 @@ class SavepointState:
             sections = [section for section in subtask.sections if section.name == "entries"]
             for piece in pieces_of(self._directory, sections):
                 yield piece.data
+            for section in subtask.sections:
+                if section.content == DATABASE:
+                    yield from serialized_runs(StoredDatabase(self._directory, section), "entries")
 
 
 def _extend(collection: Any, continuation: Any) -> None:
@@ -256,22 +285,22 @@ def _extend(collection: Any, continuation: Any) -> None:
         collection.extend(continuation)
 
 
-def _column_names(section: StateSection) -> tuple[str, ...]:
-    if section.distribution == BROADCAST:
+def _column_names(state: StateInfo) -> tuple[str, ...]:
+    if state.distribution == "broadcast":
         return "key", "value"
-    if section.distribution != KEYED:
+    if state.distribution != "keyed":
         return ("value",)
-    if section.content == TIMERS:
+    if state.content == TIMERS:
         return "timestamp", "key", "window"
-    if section.by_namespace or section.HasField("namespace"):
+    if state.by_namespace or state.namespace is not None:
         return "key", "window", "value"
     return "key", "value"
 
 
-def _parts(piece: Piece) -> Iterator[tuple[list[Any], ...]]:
-    """Yield the entries of a serialized chunk of state as tuples of columns."""
-    state = piece.state
-    for read in records_in(piece.data):
+def _parts(chunk: Chunk) -> Iterator[tuple[list[Any], ...]]:
+    """Yield the entries of a chunk of state as tuples of columns."""
+    state = chunk.state
+    for read in chunk.contents:
         if state.distribution in ("list", "union"):
             yield (list(map(_split, read)) if state.name == SPLITS_STATE else read,)
         elif state.content == TIMERS:

@@ -18,8 +18,8 @@ from flowyarn.datastream.state import (
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.errors import StateError
 from flowyarn.io.filesystems import absolute, join, write_all, writing
+from flowyarn.state.databases import drop_state
 from flowyarn.state.new_state import Make, NewState, Place
-from flowyarn.state.pieces import check_readable
 from flowyarn.state.savepoint_reader import find_operator
 from flowyarn.system.clock import SystemClock
 from flowyarn.system.ids import operator_id_from_uid, random_id
@@ -36,10 +36,11 @@ from flowyarn_engine.checkpoint.savepoint_directory import (
     files_in,
     find_savepoint,
 )
+from flowyarn_engine.checkpoint.shared import needed_by, shared_directory_of
 from flowyarn_engine.checkpoint.store import COMMITTED
 from flowyarn_engine.keys.groups import MAX_PARALLELISM_DEFAULT_MIN, MAX_PARALLELISM_MAX
 from flowyarn_engine.state.backends import TIMERS
-from flowyarn_engine.state.snapshot import Distribution, Section, encode_snapshot
+from flowyarn_engine.state.snapshot import DATABASE, Distribution, Section, encode_snapshot
 from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.state.types import resolve_state_type
 
@@ -110,6 +111,9 @@ class SavepointWriter:
     def from_existing_savepoint(cls, path: str) -> Self:
         """Create a writer for a modified copy of an existing savepoint.
 
+        The copy of a native savepoint or an incremental checkpoint is a native savepoint, which
+        only the `rocksdb` state backend restores.
+
         Args:
             path: The local path or the HDFS or S3 URL of the existing savepoint.
 
@@ -120,8 +124,6 @@ class SavepointWriter:
             FlowyarnError: If the savepoint does not exist or cannot be read.
         """
         directory, content = find_savepoint(absolute(path))
-        subtasks = (subtask for operator in content.operators for subtask in operator.subtasks)
-        check_readable(directory, (section for subtask in subtasks for section in subtask.sections))
         content.savepoint = True
         max_parallelisms = [operator.max_parallelism for operator in content.operators]
         return cls(directory, content, max(max_parallelisms, default=MAX_PARALLELISM_DEFAULT_MIN))
@@ -217,6 +219,9 @@ class SavepointWriter:
             remaining = [section for section in subtask.sections if not _is(section, name, kind)]
             del subtask.sections[:]
             subtask.sections.extend(remaining)
+            for section in subtask.sections:
+                if section.content == DATABASE and kind == "keyed":
+                    drop_state(self._directory, section, name)
 
     def remove_operator(self, operator: str) -> Self:
         """Remove an operator and all of its state.
@@ -296,6 +301,9 @@ class SavepointWriter:
                 operator.subtasks[0].sections.extend(_write_state(operator, state, table, path))
             source = files_of(self._directory or path)
             directory.copy_from(source, self._directory, files_in(self._content))
+            if shared_files := needed_by(content):
+                directory.copy_from(source, shared_directory_of(self._directory), shared_files)
+                _own_shared_files(content)
             directory.complete(content)
             if not self._directory or source.exists(join(self._directory, COMMITTED)):
                 directory.mark_committed()
@@ -303,6 +311,15 @@ class SavepointWriter:
             directory.discard()
             raise
         return path
+
+
+def _own_shared_files(content: CheckpointMetadata) -> None:
+    """Refer to the copies of a checkpoint's shared files in the savepoint's own directory."""
+    for operator in content.operators:
+        for subtask in operator.subtasks:
+            for section in subtask.sections:
+                section.files.extend(section.shared)
+                del section.shared[:]
 
 
 def _content_and_types(
@@ -336,7 +353,7 @@ def _new_operator(uid: str, max_parallelism: int) -> OperatorMetadata:
 
 def _is(section: StateSection, name: str, kind: Distribution) -> bool:
     state = sections.from_message(section, "").state
-    return (state.name, state.distribution) == (name, kind)
+    return state.content != DATABASE and (state.name, state.distribution) == (name, kind)
 
 
 def _write_state(

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from flowyarn.errors import StateError
+from flowyarn.state.databases import run_entries
 from flowyarn_engine.state.pickled_records import Record, records_in
 
 _SCHEMA: Final = """
@@ -23,7 +24,8 @@ class SqlCollections:
     """The maps of `Entries`, copied to a temporary database on disk and indexed by address.
 
     Args:
-        pieces: The serialized chunks of the state that contains the maps.
+        pieces: The serialized chunks of the state that contains the maps, or its runs of RocksDB
+            rows (see `serialized_runs`).
 
     Attributes:
         loaded_bytes: The total serialized size of the chunks that lookups have decoded.
@@ -82,8 +84,9 @@ def _reporting_errors() -> Iterator[None]:
 def _maps_in(data: bytes) -> _Maps:
     """Return the parts of maps in a serialized chunk, by the identity of their addresses."""
     maps: _Maps = {}
-    for addresses, parts in records_in(data):
-        for address, part in zip(addresses, parts, strict=True):
+    for content in records_in(data):
+        pairs = run_entries(content) if isinstance(content, list) else zip(*content, strict=True)
+        for address, part in pairs:
             maps.setdefault(_identity(address), {}).update(part)
     return maps
 

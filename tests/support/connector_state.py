@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from flowyarn.state.pieces import pieces_of
 from flowyarn.system import cloudpickle_io
 from flowyarn_engine.checkpoint import metadata
+from flowyarn_engine.checkpoint.pieces import pieces_of
 from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
 from flowyarn_engine.checkpoint.store import METADATA
 from flowyarn_engine.operators.sinks.operator import OF_STATE, encode

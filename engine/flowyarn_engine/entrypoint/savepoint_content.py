@@ -10,10 +10,10 @@ from __future__ import annotations
 import io
 import logging
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from flowyarn.errors import FlowyarnError, StateError
-from flowyarn.io.filesystems import join
+from flowyarn.io.filesystems import is_local, join
 from flowyarn_engine.checkpoint import sections
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, OperatorMetadata, StateSection
@@ -25,21 +25,27 @@ from flowyarn_engine.checkpoint.state_matching import (
     match_state,
     state_kind,
 )
+from flowyarn_engine.checkpoint.stored_database import StoredDatabase
 from flowyarn_engine.graph.job_graph_pb2 import Environment, JobGraph
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.pickled_names import references_in
-from flowyarn_engine.state.snapshot import read_pieces
+from flowyarn_engine.state.rocks.store import runs_of
+from flowyarn_engine.state.snapshot import DATABASE, read_pieces
 
 logger = logging.getLogger(__name__)
 
 #: Prefixes of pickled names that belong to the standard library rather than the program.
 _STDLIB_PREFIXES = ("builtins.", "collections.", "datetime.", "decimal.", "copyreg.", "_codecs.")
 
+#: The size of the largest RocksDB database that is downloaded only to sample its classes.
+_DOWNLOADED_BYTES_MAX: Final = 32 << 20
+
 
 def describe(path: str) -> dict[str, Any]:
     """Describe a savepoint's job, operators and states as plain data.
 
-    The listed classes are sampled from the first entries of each state section.
+    The listed classes are sampled from the first entries of each state section. The RocksDB
+    databases of an operator are summarized as one state, which lists the states that it contains.
 
     Args:
         path: The savepoint path, as accepted by `flow run -s`.
@@ -80,7 +86,14 @@ def _states(directory: str, operator: OperatorMetadata) -> Iterator[dict[str, An
         for section in subtask.sections:
             by_name.setdefault((section.name, section.distribution == KEYED), []).append(section)
     for (name, keyed), parts in by_name.items():
-        classes = set().union(*(_classes(directory, part) for part in parts))
+        contained = {}
+        if parts[0].content == DATABASE:
+            classes = set().union(*_database_classes(directory, parts).values())
+            tables = (table for part in parts for table in StoredDatabase(directory, part).tables)
+            kinds = {table.state.name: table.state.content for table in tables}
+            contained["states"] = [{"name": state, "kind": kind} for state, kind in kinds.items()]
+        else:
+            classes = set().union(*(_classes(directory, part) for part in parts))
         yield {
             "name": name,
             "kind": parts[0].content,
@@ -92,6 +105,7 @@ def _states(directory: str, operator: OperatorMetadata) -> Iterator[dict[str, An
                 for class_name in map(".".join, classes)
                 if not class_name.startswith(_STDLIB_PREFIXES)
             ),
+            **contained,
         }
 
 
@@ -148,7 +162,8 @@ def check_classes(graph: JobGraph) -> None:
     """Check that the program has the classes needed to restore its job's state.
 
     If this machine cannot read the savepoint, the check is left to the job's tasks. The same
-    applies to classes from modules that may exist only on the cluster.
+    applies to classes from modules that may exist only on the cluster, and to RocksDB
+    databases that are too large to download.
 
     Raises:
         StateError: If a class is missing.
@@ -166,17 +181,50 @@ def check_classes(graph: JobGraph) -> None:
     for operator in content.operators:
         if kinds.get(operator.id) != state_kind(operator):
             continue
-        sections = [section for subtask in operator.subtasks for section in subtask.sections]
-        for section in {section.name: section for section in reversed(sections)}.values():
-            for module, name in sorted(_classes(directory, section)):
+        for state, classes in _sampled_classes(directory, operator):
+            for module, name in sorted(classes):
                 if not _has(graph.environment, module, name):
                     raise StateError(
                         f"the program does not have the class {module}.{name}",
-                        detail=f"required by state {section.name!r} of {operator.name} in "
-                        f"{directory}",
+                        detail=f"required by state {state!r} of {operator.name} in {directory}",
                         hint="keep the class under that name, or discard the state by changing "
                         "the operator's `uid` and starting with `flow run -n`",
                     )
+
+
+def _sampled_classes(
+    directory: str, operator: OperatorMetadata
+) -> Iterator[tuple[str, set[tuple[str, str]]]]:
+    """Yield the name of each state of an operator, with the classes of one subtask's sample."""
+    parts = [section for subtask in operator.subtasks for section in subtask.sections]
+    for section in {section.name: section for section in reversed(parts)}.values():
+        if section.content != DATABASE:
+            yield section.name, _classes(directory, section)
+    try:
+        yield from _database_classes(directory, parts).items()
+    except FlowyarnError as error:
+        logger.debug("Deferring the check of classes to the tasks path=%s: %s", directory, error)
+
+
+def _database_classes(directory: str, parts: list[StateSection]) -> dict[str, set[tuple[str, str]]]:
+    """Return the classes of each state's first rows in the smallest database among `parts`.
+
+    The result is empty if that database would need a large download.
+    """
+    databases = [part for part in parts if part.shared or part.files]
+    section = min(databases, key=lambda part: part.file_bytes, default=None)
+    # Releases before `file_bytes` was introduced report a size of 0.
+    if section is None or not (
+        is_local(directory) or 0 < section.file_bytes <= _DOWNLOADED_BYTES_MAX
+    ):
+        return {}
+    database = StoredDatabase(directory, section)
+    classes: dict[str, set[tuple[str, str]]] = {}
+    with database.opened(database.tables) as table_rows:
+        for table, rows in zip(database.tables, table_rows, strict=True):
+            if table.state.name not in classes and (run := next(runs_of(rows), None)):
+                classes[table.state.name] = references_in(b"".join(data for _, data in run))
+    return classes
 
 
 def _has(environment: Environment, module: str, name: str) -> bool:

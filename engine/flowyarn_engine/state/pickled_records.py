@@ -183,10 +183,15 @@ def records_in(data: bytes) -> Iterator[Any]:
     """
     stream = io.BytesIO(data)
     while stream.tell() < len(data):
-        try:
-            yield _Unpickler(stream).load()
-        # Corrupt or malicious data can cause any exception.
-        except Exception as error:
-            raise StateError(
-                "state is not a readable pickle", detail=f"{type(error).__name__}: {error}"
-            ) from error
+        yield record_at(stream)
+
+
+def record_at(stream: io.BytesIO) -> Any:
+    """Load the next pickle of a stream, as `records_in` does."""
+    try:
+        return _Unpickler(stream).load()
+    # Corrupt or malicious data can cause any exception.
+    except Exception as error:
+        raise StateError(
+            "state is not a readable pickle", detail=f"{type(error).__name__}: {error}"
+        ) from error

@@ -39,11 +39,16 @@ _QUERIES: Final = [
 ]
 
 
-def _savepoint(directory: Path) -> SavepointReader:
-    """Return a savepoint of the queries after all rows, with all windows still open."""
+def _savepoint(directory: Path, is_incremental: bool) -> SavepointReader:
+    """Return a snapshot of the queries after all rows, with all windows still open."""
     (directory / "in").mkdir()
     (directory / "in" / "rows").write_text("".join(f"{n},a,-1.25\n" for n in _IDS))
     options = {"state.backend.type": "rocksdb", "execution.checkpointing.interval": "200 ms"}
+    if is_incremental:
+        options["execution.checkpointing.dir"] = f"{directory}/checkpoints"
+        options["execution.checkpointing.externalized-checkpoint-retention"] = (
+            "RETAIN_ON_CANCELLATION"
+        )
     env = StreamExecutionEnvironment.get_execution_environment(Configuration(options))
     env.set_parallelism(1)
     t_env = StreamTableEnvironment.create(env)
@@ -64,12 +69,18 @@ def _savepoint(directory: Path) -> SavepointReader:
     statements.attach_as_datastream()
     client = env.execute_async()
     await_condition(lambda: list(directory.glob("out/part-*")))
+    if is_incremental:
+        client.cancel().result()
+        await_condition(lambda: client.get_job_status().result().is_terminal_state())
+        return SavepointReader.read(f"{directory}/checkpoints/{client.get_job_id()}")
     return SavepointReader.read(str(stop_with_savepoint(client, str(directory / "savepoints"))))
 
 
 @pytest.mark.extended
-def test_sql_state_has_named_columns(tmp_path: Path) -> None:
-    savepoint = _savepoint(tmp_path)
+@pytest.mark.parametrize("is_incremental", [False, True])
+def test_sql_state_has_named_columns(tmp_path: Path, is_incremental: bool) -> None:
+    savepoint = _savepoint(tmp_path, is_incremental)
+    assert any(Path(savepoint.path).parent.glob("shared/*.sst")) == is_incremental
 
     def values(name: str) -> list[Any]:
         state = savepoint.state(name=name)

@@ -18,6 +18,7 @@ from typing import Any, Final
 from flowyarn.errors import StateError
 from flowyarn_engine.keys.groups import MAX_PARALLELISM_MAX
 from flowyarn_engine.state.backends import TIMERS
+from flowyarn_engine.state.pickled_records import records_in
 from flowyarn_engine.state.rocks.rows import key_range, parts_of, table_prefix
 from flowyarn_engine.state.rocks.store import KeyRange, LinkedFiles, StoreView, after_prefix
 from flowyarn_engine.state.rocks.timers import timers_in
@@ -28,7 +29,7 @@ from flowyarn_engine.state.snapshot import DATABASE, Piece, StateInfo
 #: RocksDB keys may be 8 bytes long. Since version 3, the keys of timers contain the key group.
 FORMAT_VERSION: Final = 3
 
-_ALL_GROUPS: Final = range(MAX_PARALLELISM_MAX)
+ALL_GROUPS: Final = range(MAX_PARALLELISM_MAX)
 
 
 @dataclass(frozen=True)
@@ -44,6 +45,8 @@ class Database:
         expired_ms: For the number of each table with a TTL, the latest access time of the values
             that had expired at the snapshot.
         format: The format version of the rows.
+        has_dropped_rows: Whether the files contain rows of states that are no longer listed,
+            because `SavepointWriter` has replaced them.
     """
 
     manifest: dict[str, bytes]
@@ -51,6 +54,7 @@ class Database:
     timers: list[tuple[int, str]]
     expired_ms: dict[int, int] = field(default_factory=dict)
     format: int = FORMAT_VERSION
+    has_dropped_rows: bool = False
 
     @property
     def groups_timers(self) -> bool:
@@ -76,7 +80,12 @@ def database_piece(
     `entries` is the estimated number of entries in the database.
     """
     info = StateInfo(DATABASE, content=DATABASE, key_groups=key_groups)
-    return Piece(info, entries, pickle.dumps(asdict(database), 5), files)
+    return Piece(info, entries, database_data(database), files)
+
+
+def database_data(database: Database) -> bytes:
+    """Serialize a database's metadata for `Piece.data`."""
+    return pickle.dumps(asdict(database), 5)
 
 
 def database_of(piece: Piece) -> Database:
@@ -85,7 +94,7 @@ def database_of(piece: Piece) -> Database:
     Raises:
         StateError: If the piece was written in a newer format.
     """
-    metadata = pickle.loads(piece.data)
+    [metadata] = records_in(piece.data)  # an inspected snapshot may be untrusted
     version = metadata["format"]
     if version > FORMAT_VERSION:
         raise StateError(
@@ -111,7 +120,9 @@ def groups_in(piece: Piece, groups: range | None = None) -> range:
 
 def needed_ranges(piece: Piece, database: Database, groups: range) -> list[KeyRange] | None:
     """Return the key ranges of some of a database's key groups, or None if all are needed."""
-    return None if groups == groups_in(piece) else database.ranges(groups)
+    if groups != groups_in(piece):
+        return database.ranges(groups)
+    return database.ranges(ALL_GROUPS) if database.has_dropped_rows else None
 
 
 def view_of(
@@ -148,7 +159,7 @@ def entries_in(
     database, key_type = database_of(piece), piece.state.key_type
     # A subtask can hold keys of other key groups if its input was not partitioned by key. They are
     # kept unless the state is redistributed, as on the hashmap backend.
-    scanned = _ALL_GROUPS if groups == groups_in(piece) else groups
+    scanned = ALL_GROUPS if groups == groups_in(piece) else groups
     with view_of(piece, database, groups, directory) as view:
         for number, _, state in database.tables:
             info = replace(state, key_groups=(groups[0], groups[-1]), key_type=key_type)

@@ -20,7 +20,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import groupby, islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.errors import TypeMismatchError
 from flowyarn_engine.keys.groups import DECODABLE_KEYS, decode_key, encode_key, key_group_of_encoded
@@ -238,6 +238,14 @@ class RocksRows(StateTable):
         return row + b"\0" if seen == rows_max else b""
 
 
+class Unpickler(NamedTuple):
+    """The functions that load a value from a stream, a value from bytes, and a row's state key."""
+
+    load: Callable[[io.BytesIO], Any]
+    loads: Callable[[bytes], Any]
+    key_of: Callable[[bytes, io.BytesIO, bool], Any]
+
+
 def parts_of(
     rows: Iterator[Row], table: int, state: StateInfo, expired_ms: int | None
 ) -> Iterator[Part]:
@@ -249,16 +257,28 @@ def parts_of(
         table: The number that prefixes the state's RocksDB keys.
         expired_ms: Values that were last accessed at this time or earlier are omitted.
     """
+    for _, entries, keys, values in entry_runs(rows, table, state, expired_ms):
+        yield entries, pickling.dumps((keys, values), f"state {state.name!r}")
+
+
+def entry_runs(
+    rows: Iterator[Row],
+    table: int,
+    state: StateInfo,
+    expired_ms: int | None,
+    unpickler: Unpickler | None = None,
+) -> Iterator[tuple[list[Row], int, list[Any], list[Any]]]:
+    """Yield the rows, the number of entries, the keys and the values of each part of `parts_of`."""
     last_key: list[Any] = []  # in a list, because a bare NaN does not equal itself
     for run in runs_of(rows):
-        pairs = list(entries_of(run, table, state.content, state.by_namespace))
+        pairs = list(entries_of(run, table, state.content, state.by_namespace, unpickler))
         if expired_ms is not None:
             entries = ((key, unexpired(state.content, value, expired_ms)) for key, value in pairs)
             pairs = [pair for pair in entries if pair[1] is not None]
         keys, values = [key for key, _ in pairs], [value for _, value in pairs]
         is_continued = bool(keys) and state.content in COLLECTIONS and keys[:1] == last_key
         last_key = keys[-1:] or last_key
-        yield len(keys) - is_continued, pickling.dumps((keys, values), f"state {state.name!r}")
+        yield run, len(keys) - is_continued, keys, values
 
 
 def key_range(number: int, groups: range) -> KeyRange:
@@ -281,34 +301,40 @@ def number_after(number: int) -> int:
 
 
 def entries_of(
-    rows: Iterable[Row], table: int, kind: str, by_namespace: bool
+    rows: Iterable[Row],
+    table: int,
+    kind: str,
+    by_namespace: bool,
+    unpickler: Unpickler | None = None,
 ) -> Iterator[tuple[Any, Any]]:
     """Decode the RocksDB rows of one state into (state key, value) pairs.
 
-    `table` is the number that prefixes the state's RocksDB keys.
+    `table` is the number that prefixes the state's RocksDB keys. By default, objects are loaded
+    with the program's classes.
     """
+    load, loads, key_of = unpickler or Unpickler(pickling.load, pickling.loads, _key_of)
     start = len(table_prefix(table)) + _HEAD_BYTES
     collection_type = COLLECTIONS.get(kind)
     if collection_type is None:
         for row, data in rows:
             if data.rfind(_PICKLE):  # a pickled key may follow the value
                 stream = io.BytesIO(data)
-                value = pickling.load(stream)
-                yield _key_of(row[start:], stream, by_namespace), value
+                value = load(stream)
+                yield key_of(row[start:], stream, by_namespace), value
             else:
-                yield decode_key(row[start:]), pickling.loads(data)
+                yield decode_key(row[start:]), loads(data)
         return
     for prefix, parts in groupby(rows, partial(_entry_prefix, start, by_namespace)):
         collection: Any = collection_type()
         for _, data in parts:
             stream = io.BytesIO(data)
-            value = pickling.load(stream)
+            value = load(stream)
             if collection_type is list:
-                pickling.load(stream)
+                load(stream)
                 collection.extend(value)
             else:
-                collection[pickling.load(stream)] = value
-        yield _key_of(prefix[start:], stream, by_namespace), collection
+                collection[load(stream)] = value
+        yield key_of(prefix[start:], stream, by_namespace), collection
 
 
 def _key_of(encoded: bytes, rest: io.BytesIO, by_namespace: bool) -> Any:

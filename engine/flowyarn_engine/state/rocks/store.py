@@ -515,6 +515,22 @@ def _assemble_database(
     return names
 
 
+def ranges_in_files(manifest: Mapping[str, bytes], ranges: Sequence[KeyRange]) -> set[KeyRange]:
+    """Return the ranges that an SST file of a snapshot overlaps, without reading the files."""
+    directory = DatabaseDirectory()
+    try:
+        for name, data in manifest.items():
+            (directory.path / name).write_bytes(data)
+        files = _listed_files(directory.path)
+    finally:
+        directory.remove()
+    return {
+        keys
+        for keys in ranges
+        if any(_overlaps(file["start_key"], file["end_key"], [keys]) for file in files)
+    }
+
+
 def _listed_files(directory: Path) -> list[dict[str, Any]]:
     """Describe the SST files that a database's manifest lists. The files need not exist."""
     from rocksdict import AccessType, Options, Rdict

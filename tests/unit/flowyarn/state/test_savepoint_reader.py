@@ -6,6 +6,7 @@ import csv
 import json
 import pickle
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -41,23 +42,30 @@ LONG = Types.LONG()
 def write(directory: Path, *subtasks: Iterable[Piece], uid: str = "counts") -> SavepointReader:
     """Write a savepoint with one operator from each subtask's pieces, and open it."""
     operator = OperatorMetadata(id=uid, uid=uid, name="Count", max_parallelism=128)
-    for index, pieces in enumerate(subtasks):
+    for index, pieces in enumerate(map(list, subtasks)):
         written: list[Section] = []
         name = f"{index}.state"
         (directory / name).write_bytes(b"".join(encode_snapshot({uid: pieces}, written)))
         messages = [sections.to_message(section) for section in written]
         for message, section in zip(messages, written, strict=True):
             message.file, message.offset = name, section.offset
+        if pieces and (files := pieces[0].files):
+            messages[0].files.extend(f"1.{index}-{file}" for file in files.names)
+            files.fetch({file: str(directory / f"1.{index}-{file}") for file in files.names})
         operator.subtasks.append(SubtaskMetadata(sections=messages))
     content = CheckpointMetadata(checkpoint_id=1, savepoint=True, operators=[operator])
     (directory / "_metadata").write_bytes(metadata.write(content))
     return SavepointReader.read(str(directory))
 
 
-@pytest.fixture(params=["hashmap", "rocksdb"])
+@pytest.fixture(params=["hashmap", "rocksdb", "rocksdb native"])
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KeyedStateBackend]:
-    options = {"state.backend.type": request.param}
-    backend = create_keyed_backend(options, 128, ManualClock(1000), str(tmp_path))
+    name, _, native = request.param.partition(" ")
+    backend = create_keyed_backend(
+        {"state.backend.type": name}, 128, ManualClock(1000), str(tmp_path)
+    )
+    if native:
+        backend.snapshot = partial(backend.snapshot, as_files=True)  # type: ignore[method-assign]
     yield backend
     backend.close()
 
@@ -195,18 +203,6 @@ def test_truncated_or_missing_state_file_is_reported(
     file.unlink()
     with pytest.raises(FlowyarnError, match="is incomplete"):
         SavepointReader.read(str(tmp_path))
-
-
-def test_native_rocksdb_checkpoint_is_rejected(tmp_path: Path) -> None:
-    info = StateInfo("rocksdb", content="rocksdb")
-    savepoint = write(tmp_path, [Piece(info, 1, b"N.")])
-    message = "consists of rocksdb files"
-    with pytest.raises(StateError, match=message):
-        savepoint.state("counts", "count")
-    with pytest.raises(StateError, match=message):
-        savepoint.state("counts").to_table()
-    with pytest.raises(StateError, match=message):
-        SavepointWriter.from_existing_savepoint(str(tmp_path))
 
 
 def test_values_unsupported_by_arrow_are_readable_as_json(

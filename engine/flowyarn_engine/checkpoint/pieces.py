@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 from io import BytesIO
 from itertools import groupby
 from operator import attrgetter
-from typing import Final
 
 from flowyarn.errors import StateError
 from flowyarn.io.filesystems import join
@@ -15,25 +14,6 @@ from flowyarn_engine.checkpoint.metadata_pb2 import StateSection
 from flowyarn_engine.checkpoint.sections import from_message
 from flowyarn_engine.checkpoint.store import METADATA
 from flowyarn_engine.state.snapshot import Piece, check_header, read_pieces
-
-#: The values of `StateInfo.content` that occur in canonical savepoints. Snapshots in a state
-#: backend's native format have other values.
-_CONTENTS: Final = frozenset(("value", "list", "map", "reducing", "aggregating", "timers", "items"))
-
-
-def check_readable(directory: str, sections: Iterable[StateSection]) -> None:
-    """Check that the state is stored as individual entries, as in a canonical savepoint.
-
-    Raises:
-        StateError: If the sections belong to a snapshot in a state backend's native format.
-    """
-    for section in sections:
-        if section.content not in _CONTENTS:
-            raise StateError(
-                f"{directory} consists of {section.content} files, which cannot be read as tables",
-                hint="read a canonical savepoint instead; if the job has ended, start it from "
-                "this snapshot and take one",
-            )
 
 
 def pieces_of(directory: str, sections: Iterable[StateSection]) -> Iterator[Piece]:

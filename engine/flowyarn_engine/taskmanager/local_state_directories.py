@@ -66,7 +66,10 @@ class LocalStateDirectories:
                 RETENTION_S, lambda: self.release(job_id, may_return=False)
             )
         elif directories := self._directories.pop(job_id, None):
-            loop.run_in_executor(None, _remove, directories)
+            try:
+                loop.run_in_executor(None, _remove, directories)
+            except RuntimeError:  # an embedded cluster closes while the interpreter is exiting
+                _remove(directories)
 
     def close(self) -> None:
         """Delete the directories of all jobs."""

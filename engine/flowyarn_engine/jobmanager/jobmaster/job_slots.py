@@ -180,6 +180,7 @@ class JobSlots:
         self, subtask: ExecutionVertex, slot: PooledSlot, at_ms: int
     ) -> pb.TaskDeployment:
         self._executions.place(subtask, slot.allocation_id, slot.resource_id, slot.host, at_ms)
+        self._pool.mark_deployed(slot)
         task = self._deployments.of(subtask)
         if self._checkpoints is not None:
             self._checkpoints.add_to(task)

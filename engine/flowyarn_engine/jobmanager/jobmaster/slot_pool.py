@@ -64,8 +64,8 @@ class RequestSlots(Struct, frozen=True):
     """Ask the ResourceManager for one slot per allocation id.
 
     Attributes:
-        preferred: For each request that replaces a lost slot, the TaskManager of that slot, which
-            may still have the state for local recovery.
+        preferred: For each request that replaces a lost slot, the TaskManager on which its tasks
+            last ran, which may still have the state for local recovery.
     """
 
     job_id: str
@@ -144,7 +144,7 @@ class SlotPool:
         self._awaited: set[SlotKey] = set()
         self._slots: dict[SlotKey, PooledSlot] = {}
         self._by_allocation: dict[str, PooledSlot] = {}
-        #: The TaskManager that last offered each slot.
+        #: The TaskManager to which each slot's tasks were last deployed.
         self._last_resources: dict[SlotKey, str] = {}
 
     def handle(self, event: PoolEvent) -> list[PoolCommand]:
@@ -164,6 +164,10 @@ class SlotPool:
             case SlotsNotNeeded():
                 self._required, self._awaited = set(), set()
                 return self._release(list(self._slots.values()))
+
+    def mark_deployed(self, slot: PooledSlot) -> None:
+        """Prefer this slot's TaskManager for its replacement. An unused slot has no local state."""
+        self._last_resources[slot.key] = slot.resource_id
 
     def slot(self, key: SlotKey) -> PooledSlot | None:
         """Return the active slot for `key`, or None."""
@@ -225,7 +229,7 @@ class SlotPool:
         if slot.state is not SlotState.REQUESTED:
             return []
         slot.enter(SlotState.ACTIVE)
-        slot.resource_id = self._last_resources[slot.key] = event.resource_id
+        slot.resource_id = event.resource_id
         slot.host = event.host
         slot.address = event.offer.address
         self._awaited.discard(slot.key)

@@ -41,6 +41,21 @@ def test_allocation_ids_are_unique_across_jobs_and_leaders() -> None:
     assert len(named) == 6
 
 
+def test_replacement_prefers_the_task_manager_of_the_last_deployment() -> None:
+    pool, key = SlotPool("job", "e1"), SlotKey("g", 0)
+    preferred = []
+    for manager in ("deployed", "only offered", "last"):
+        [request] = pool.handle(SlotsRequired((key,)))
+        assert isinstance(request, RequestSlots)
+        preferred += request.preferred.values()
+        [allocation_id] = request.allocation_ids
+        pool.handle(SlotOffered(allocation_id, manager, "host", pb.SlotOffer()))
+        if manager == "deployed" and (slot := pool.slot(key)):
+            pool.mark_deployed(slot)
+        pool.handle(SlotGone(allocation_id))
+    assert preferred == ["deployed", "deployed"]
+
+
 class PoolDriver:
     """Runs transcript commands against a slot pool.
 

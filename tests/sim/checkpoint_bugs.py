@@ -15,6 +15,7 @@ from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.jobmaster.job_messages import CoordinatorsEnded, FailureRecord
 from flowyarn_engine.jobmanager.jobmaster.slot_pool import SlotPool
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import DiscardSavepoint
 from tests.sim.planted_bugs import plant
 
 CHECKPOINT_BUGS: dict[str, tuple[Any, str, Callable[..., Any]]] = {}
@@ -178,3 +179,15 @@ def surplus_slots_are_not_released_after_scale_down(
     original: Any, self: SlotPool, slots: Any
 ) -> Any:
     return original(self, slots) if not self._required else []
+
+
+@plant(JobCheckpoints, "_use", CHECKPOINT_BUGS)
+def failed_savepoint_is_not_removed(original: Any, self: JobCheckpoints, action: Any) -> Any:
+    return original(self, DiscardSavepoint("") if isinstance(action, DiscardSavepoint) else action)
+
+
+@plant(JobCheckpoints, "_content", CHECKPOINT_BUGS)
+def savepoint_refers_to_files_of_its_checkpoint(
+    original: Any, self: JobCheckpoints, command: Any, *, savepoint: bool = False
+) -> Any:
+    return original(self, command)

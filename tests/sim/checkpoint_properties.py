@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from flowyarn.common.job_status import JobStatus
 from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
 from flowyarn_engine.checkpoint.messages import MakeDirectory, Published, SavepointEnded
+from flowyarn_engine.checkpoint.savepoint_directory import files_in
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
@@ -59,6 +60,8 @@ class CheckpointProperties:
         #: The IDs of unanswered savepoint requests, and the jobs stopping with a savepoint.
         self.pending_requests: set[str] = set()
         self.stopped: set[str] = set()
+        #: The job ID and directory of each savepoint that was reported as failed.
+        self.failed_savepoints: list[tuple[str, str]] = []
         #: The job ID, connection and allocation ID of each deployed attempt.
         self.deployed: dict[str, tuple[str, int, str]] = {}
 
@@ -135,7 +138,10 @@ class CheckpointProperties:
         require(savepoint.request_id in self.pending_requests, f"{savepoint} was answered twice")
         self.pending_requests.remove(savepoint.request_id)
         if answer.failure:
+            self.failed_savepoints.append((job_id, savepoint.directory))
             return
+        if savepoint.directory:
+            self.savepoint_completed(job_id, savepoint.directory)
         if savepoint.stop and not savepoint.parallelism:
             self.stopped.add(job_id)
         if savepoint.cancel:
@@ -143,6 +149,16 @@ class CheckpointProperties:
         if savepoint.parallelism:
             widths = {vertex.parallelism for vertex in self.world.jobs[job_id].graph.vertices}
             require(widths == {savepoint.parallelism}, f"job {job_id} has parallelisms {widths}")
+
+    def savepoint_completed(self, job_id: str, directory: str) -> None:
+        """Check that a savepoint refers to exactly the files that the tasks wrote to it."""
+        storage = self.world.storages[job_id]
+        require(directory in storage.savepoints, f"{directory} has no metadata")
+        files = files_in(storage.savepoints[directory])
+        require(
+            bool(files) and files == storage.savepoint_files.get(directory),
+            f"{directory} is not self-contained",
+        )
 
     def closes_storage(self, job_id: str, action: sm.CloseStorage) -> None:
         """Check that checkpoints are retained as configured and that no results are lost."""
@@ -284,6 +300,9 @@ class CheckpointProperties:
             not self.pending_requests,
             f"savepoint requests were never answered: {self.pending_requests}",
         )
+        for job_id, directory in self.failed_savepoints:
+            is_left = directory in self.world.storages[job_id].savepoint_files
+            require(not is_left, f"the failed savepoint {directory} was not removed")
         for job_id, record in self.records.items():
             require(record.closed, f"the storage of job {job_id} is still open")
             storage = self.world.storages[job_id]

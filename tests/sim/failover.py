@@ -17,6 +17,7 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import CloseStorage
 from flowyarn_engine.jobmanager.storage.job_persistence import end_of
 from flowyarn_engine.rpc.commands import failure
 from flowyarn_engine.rpc.timers import Timers
+from tests.sim.placement_properties import PlacementProperties
 from tests.sim.simulation import HEAL_MS, World
 
 #: The maximum time until a TaskManager detects the JobManager's crash, in milliseconds.
@@ -74,6 +75,8 @@ class FailoverWorld(World):
         for connection in self.connections.values():
             connection.open_above = False
             self.later(self.rng.randrange(NOTICED_MS), connection.notice_below)
+        self.placement_properties = PlacementProperties(self)  # placements are not persisted
+        self.checkpoint_properties.failed_savepoints.clear()  # their removal may have been queued
         self.properties.ready.clear()
         self.properties.restarts.clear()
         self.checkpoint_properties.pending_requests.clear()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
@@ -65,7 +66,8 @@ def window_omits_the_time_to_notice_a_failure(
 
 @plant(ResourceManager, "_places")
 def excluded_hosts_are_not_allocated_last(original: Any, self: ResourceManager, job_id: str) -> Any:
-    return (manager for manager in self.task_managers.values() for _ in range(manager.free))
+    with patch.object(self, "_avoided", {}):
+        yield from original(self, job_id)
 
 
 @plant(Workers, "_release_held")

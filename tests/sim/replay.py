@@ -9,9 +9,12 @@ import sys
 
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from tests.sim.bad_hosts import BadHostWorld, RelocationWorld
+from tests.sim.local_recovery import LocalRecoveryWorld
 from tests.sim.simulation import World
 
-WORLDS = {world.__name__: world for world in (World, BadHostWorld, RelocationWorld)}
+WORLDS = {
+    world.__name__: world for world in (World, BadHostWorld, RelocationWorld, LocalRecoveryWorld)
+}
 
 
 def show(item: object) -> str:

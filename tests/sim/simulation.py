@@ -128,6 +128,7 @@ class World:
 
     def __init__(self, seed: int) -> None:
         from tests.sim.checkpoint_properties import CheckpointProperties
+        from tests.sim.placement_properties import PlacementProperties
         from tests.sim.properties import Properties
         from tests.sim.slot_properties import SlotProperties
 
@@ -153,6 +154,7 @@ class World:
         #: The jobs in which a data connection between two live tasks has broken.
         self.disconnected_jobs: set[str] = set()
         self.properties = Properties(self)
+        self.placement_properties = PlacementProperties(self)
         self.slot_properties = SlotProperties(self)
         self.checkpoint_properties = CheckpointProperties(self)
         #: The framework that starts TaskManagers, or None for standalone TaskManagers.
@@ -412,7 +414,9 @@ class World:
                 event = self._posted.popleft()
                 self.properties.before(event)
                 self.checkpoint_properties.before(event)
-                for command in self.plane.handle(event):
+                commands = self.plane.handle(event)
+                self.placement_properties.saw(event, commands)
+                for command in commands:
                     self.execute(command)
                 self.properties.after(event)
         finally:

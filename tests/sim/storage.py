@@ -43,6 +43,7 @@ class Storage:
     Attributes:
         published: The completed checkpoints that have not been removed.
         savepoints: The savepoints, by directory. Checkpoint cleanup never removes them.
+        savepoint_files: The names of the tasks' files in each savepoint directory that exists.
         committed: The IDs of the checkpoints that are marked as committed.
         results: The results that sinks prepared for any checkpoint that ever completed.
         refused: Whether opening the storage failed, so that the job cannot run.
@@ -58,6 +59,7 @@ class Storage:
         self.savepoint = _savepoint(job.graph) if job.checkpoints.savepoint else None
         self.published: dict[int, CheckpointMetadata] = {}
         self.savepoints: dict[str, CheckpointMetadata] = {}
+        self.savepoint_files: dict[str, set[str]] = {}
         self.committed: set[int] = set()
         self.results: set[bytes] = set()
         if self.savepoint is not None:  # An earlier client already has the collected results.
@@ -84,6 +86,11 @@ class Storage:
         self._busy_until_ms = max(self._busy_until_ms, world.now) + takes_ms
         world.at(self._busy_until_ms, partial(self._do, action))
 
+    def write_savepoint_file(self, directory: str, name: str) -> bool:
+        """Store a task's file in a savepoint directory. Return whether the directory exists."""
+        self.savepoint_files.get(directory, set()).add(name)
+        return directory in self.savepoint_files
+
     def _do(self, action: sm.StorageAction) -> None:
         if not self.alive:
             return
@@ -97,14 +104,16 @@ class Storage:
                     self._answer(msg.Declined(checkpoint_id, "no directory", now))
                 else:
                     self.directories.add(checkpoint_id)
+                    if action.savepoint is not None and action.savepoint.directory:
+                        self.savepoint_files[action.savepoint.directory] = set()
                     self._answer(msg.DirectoryCreated(checkpoint_id))
             case sm.PublishMetadata():
                 checkpoint_id = action.checkpoint_id
                 if self._fails():
                     self._answer(msg.NotPublished(checkpoint_id, "disk full", now))
                 else:
-                    if action.savepoint is not None and action.savepoint.directory:
-                        self.savepoints[action.savepoint.directory] = action.metadata
+                    if action.savepoint is not None and action.savepoint_metadata is not None:
+                        self.savepoints[action.savepoint.directory] = action.savepoint_metadata
                     self._publish(action.metadata)
                     if self.world.faulty() and self.world.rng.random() < 0.3:
                         self.world.strike(self.job_id)
@@ -112,6 +121,7 @@ class Storage:
                     self._answer(msg.Published(checkpoint_id, now))
             case sm.DiscardSavepoint():
                 self.savepoints.pop(action.directory, None)
+                self.savepoint_files.pop(action.directory, None)
             case sm.MarkCommitted():
                 self.committed.add(action.checkpoint_id)
             case msg.Sweep():

@@ -19,9 +19,9 @@ from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
 from flowyarn_engine.checkpoint.shared import SHARED
-from tests.sim.stream_files import ModelFiles
+from tests.sim.stream_files import DIRECTORY, ModelFiles
 from tests.sim.stream_leader import SPLITS, Leader, committables
-from tests.sim.stream_tasks import Reader
+from tests.sim.stream_tasks import LOCAL_DISK, Reader
 
 #: Faults occur only before this time. The job must then finish by END_MS.
 HEAL_MS = 1_500
@@ -59,6 +59,7 @@ class World:
         self.commit_ms = rng.choice((5, 30, 200))
         self.cruel = rng.random() < 0.5
         self.files = ModelFiles(self, self.published)
+        self.files.tree[LOCAL_DISK] = DIRECTORY
         self.prepared: dict[str, Any] = {}
         self.committed: dict[str, Any] = {}
         self.complete: set[str] = set()

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
+from flowyarn_engine.checkpoint import savepoint_directory
 from flowyarn_engine.checkpoint.aligner import Aligner
 from flowyarn_engine.checkpoint.coordinator import CheckpointCoordinator
 from flowyarn_engine.checkpoint.shared import StoredFiles
@@ -115,6 +116,20 @@ def savepoint_is_not_self_contained(
     original: Any, self: Leader, command: Any, *, savepoint: bool = False
 ) -> Any:
     return original(self, command)
+
+
+@plant(savepoint_directory, "files_in")
+def savepoint_is_completed_without_the_files_of_a_task(original: Any, content: Any) -> set[str]:
+    return set()
+
+
+@plant(CheckpointCoordinator, "_failed")
+def failed_savepoint_fails_the_job(
+    original: Any, self: CheckpointCoordinator, pending: Any, *rest: Any, **more: Any
+) -> None:
+    original(self, pending, *rest, **more)
+    if pending.savepoint is not None:
+        self._commands.append(msg.FailJob("the savepoint failed", ()))
 
 
 @plant(CheckpointCoordinator, "_published")

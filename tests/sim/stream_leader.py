@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from flowyarn.errors import OutputError
+from flowyarn.errors import OutputError, StateError
 from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
@@ -217,7 +217,11 @@ class Leader:
             return
         if hasattr(event, "at_ms"):
             event = replace(event, at_ms=self.world.now)
+        is_savepoint = self.core.pending is not None and self.core.pending.savepoint is not None
         for command in self.core.handle(event):
+            assert not (is_savepoint and isinstance(command, msg.FailJob)), (
+                "a failed savepoint failed the job"
+            )
             self.execute(command)
 
     def execute(self, command: msg.Command) -> None:
@@ -321,7 +325,7 @@ class Leader:
             if command.savepoint:
                 self.savepoint(command.savepoint).complete(self.content(command, savepoint=True))
             self.store.publish(checkpoint_id, data)
-        except OutputError:
+        except (OutputError, StateError):
             self.settle_later(checkpoint_id)
             self.world.strike(self)
         else:

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 MAX_PARALLELISM = 8
 CHANNEL_ELEMENTS = 4
 END_OF_DATA = "end of data"
+#: A directory that stands for the TaskManagers' own disks.
+LOCAL_DISK = "/local"
 
 
 @dataclass(frozen=True)
@@ -183,7 +185,9 @@ class Task:
         try:
             self.store(self.leader.store.path(checkpoint_id), snapshot, state)
             if saved[0]:
-                self.store(saved[0], savepoint, saved[1])
+                # A TaskManager may resolve the savepoint's path to a disk of its own.
+                is_elsewhere = self.world.faulty() and self.world.rng.random() < 0.03
+                self.store(LOCAL_DISK if is_elsewhere else saved[0], savepoint, saved[1])
         except OutputError as error:
             answer: Any = Declined(checkpoint_id, f"{self.attempt_id}: {error}", 0)
         else:

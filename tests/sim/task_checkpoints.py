@@ -107,15 +107,23 @@ class TaskCheckpoints:
             fate = 0.03
         if fate < 0.02:
             return  # The checkpoint is never acknowledged.
-        if fate < 0.04:
+        storage = world.storages[task.job.id]
+        is_written = not barrier.savepoint or storage.write_savepoint_file(
+            barrier.savepoint, task.id
+        )
+        if fate < 0.04 or not is_written:
             reason = pb.Failure(task=task.id, message=f"a state of {task.id} cannot be pickled")
-            world.cause(task.job.id, reason)
+            if barrier.drain or not barrier.savepoint:  # Other savepoints must not fail the job.
+                world.cause(task.job.id, reason)
             declined = pb.CheckpointDeclined(
                 checkpoint_id=checkpoint_id, attempt_id=task.id, reason=reason
             )
             answer = pb.FromSlot(checkpoint_declined=declined)
         else:
             snapshot = TaskSnapshot(operators={self._operator_id: part})
+            if barrier.savepoint:
+                snapshot.savepoint[self._operator_id].CopyFrom(part)
+                snapshot.savepoint[self._operator_id].sections.add(name="state", file=task.id)
             acknowledged = pb.CheckpointAcknowledged(
                 checkpoint_id=checkpoint_id,
                 attempt_id=task.id,

@@ -8,6 +8,7 @@ import pytest
 
 from tests.sim.bad_hosts import BadHostWorld, RelocationWorld
 from tests.sim.failover import FailoverWorld
+from tests.sim.local_recovery import LocalRecoveryWorld
 from tests.sim.simulation import World
 
 SEEDS = int(os.environ.get("FLOW_SIM_SEEDS", "200"))
@@ -35,6 +36,15 @@ def test_jobs_cope_with_bad_hosts_and_broken_connections(kind: type[World], seed
         kind(seed).run()
     except AssertionError:
         print(f"\nreplay: python -m tests.sim.replay {kind.__name__}:{seed}")
+        raise
+
+
+@pytest.mark.parametrize("seed", range(SEEDS // 10))
+def test_subtasks_return_to_their_task_managers(seed: int) -> None:
+    try:
+        LocalRecoveryWorld(seed).run()
+    except AssertionError:
+        print(f"\nreplay: python -m tests.sim.replay LocalRecoveryWorld:{seed}")
         raise
 
 

@@ -195,7 +195,8 @@ def tables(name: str, section: Section) -> str:
 def _comparisons(sections: Mapping[str, Section]) -> Iterator[_Comparison]:
     for name, layout in _LAYOUTS.items():
         for peer in layout.peers:
-            for metric in layout.units:
+            # A ratio of bytes can be arbitrarily high if the peer transfers next to nothing.
+            for metric in (metric for metric in layout.units if metric != "bytes"):
                 if name in sections and (ratios := sections[name].ratios(peer, metric)):
                     yield _Comparison(name, peer, metric, ratios)
 
@@ -528,7 +529,8 @@ def _cell(series: Series | None, metric: str) -> str:
         return "–"
     if series.error:
         return _error_text(series.error)
-    return _spread(series.values[metric]) if series.median(metric) else "below the noise"
+    is_measurable = series.median(metric) or metric == "bytes"  # a counter has no noise
+    return _spread(series.values[metric]) if is_measurable else "below the noise"
 
 
 def _error_text(error: str) -> str:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import mean
 from typing import Any
 from xml.etree import ElementTree
 
@@ -35,8 +37,8 @@ _TITLES = {
 }
 #: The highest acceptable ratio of flowyarn's time to Flink's, if it is not 1.
 _TARGETS = {_TITLES["canonical"]: 2.0}
-#: Checkpoints are measured more often than other cases, because some of them follow a compaction.
-_CHECKPOINTS_PER_ROUND = 3
+#: A round reports the mean of this many checkpoints, because a few of them follow a compaction.
+_CHECKPOINTS_PER_ROUND = 4
 _TIMEOUT_S = 1_800
 #: A cluster that uses less CPU than this has finished its compactions and JIT compilations.
 _IDLE_CORES = 0.35
@@ -83,6 +85,7 @@ def _running_job(system: str, directory: Path, keys: int) -> Iterator[_Job]:
     finally:
         cluster.stop()
     hdfs.filesystem(url).rm(url, recursive=True)
+    shutil.rmtree(directory)
 
 
 class _Job:
@@ -94,10 +97,13 @@ class _Job:
 
     def measure(self, case: str, system: str, rounds: int) -> Series:
         """Repeat an operation. A rescaling changes the job, so it is measured once."""
-        count = {"checkpoint": _CHECKPOINTS_PER_ROUND * rounds, "rescaling": 1}.get(case, rounds)
-        costs = [self._measure_once(case) for _ in range(count)]
-        times_s, megabytes = map(list, zip(*costs, strict=True))
-        return Series(_TITLES[case], system, {"time": times_s, "bytes": megabytes})
+        series = Series(_TITLES[case], system, {"time": [], "bytes": []})
+        count = _CHECKPOINTS_PER_ROUND if case == "checkpoint" else 1
+        for _ in range(1 if case == "rescaling" else rounds):
+            times_s, megabytes = zip(*(self._measure_once(case) for _ in range(count)), strict=True)
+            series.values["time"].append(mean(times_s))
+            series.values["bytes"].append(mean(megabytes))
+        return series
 
     def _measure_once(self, case: str) -> tuple[float, float]:
         cluster = self._cluster
@@ -105,12 +111,12 @@ class _Job:
             self._round += 1
             self.run_round(self._round)
             return self._cost(self._checkpoint)
+        self.settle()
         if case in ("native", "canonical"):
             body = {"target-directory": self._savepoints, "formatType": case.upper()}
             cost = self._cost(lambda: self._trigger("savepoints", body))
             hdfs.filesystem(self._savepoints).rm(self._savepoints, recursive=True)
             return cost
-        self.settle()
         pid = int((cluster.control / "running-1").read_text())
         if case == "slot":
             return self._restart_cost(lambda: cluster.fail_task(pid))

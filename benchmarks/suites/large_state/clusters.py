@@ -1,4 +1,4 @@
-"""Standalone clusters of flowyarn and Flink, in which each TaskManager is a process with one slot."""
+"""Standalone clusters of flowyarn and Flink, with one slot per TaskManager."""
 
 from __future__ import annotations
 

@@ -97,6 +97,8 @@ class Store(KeyedProcessFunction):
 
 def build(env: StreamExecutionEnvironment, directory: Path, keys: int) -> None:
     """Add the job to an environment."""
-    commands = env.add_source(Commands(directory, keys), "commands", Types.TUPLE([Types.LONG()] * 3))
+    commands = env.add_source(
+        Commands(directory, keys), "commands", Types.TUPLE([Types.LONG()] * 3)
+    )
     stored = commands.key_by(lambda command: command[0]).process(Store(directory))
     stored.sink_to(DiscardingSink())

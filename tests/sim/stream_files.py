@@ -6,7 +6,7 @@ As in HDFS, `rename` never overwrites, and only `make_directories` creates missi
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from io import BytesIO
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -132,6 +132,9 @@ class ModelFiles:
 
     def open(self, path: str) -> BinaryIO:
         return BytesIO(self.read(path))
+
+    def chunks(self, path: str) -> Iterator[bytes]:
+        yield self.read(path)
 
     def open_new(self, path: str) -> BinaryIO:
         return NewFile(partial(self.create, path))

@@ -11,21 +11,23 @@ import io
 import os
 import shutil
 import stat
-from collections.abc import Callable, Iterable
+import zlib
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
+from itertools import chain
 from typing import BinaryIO, Final, Protocol
 
 from flowyarn.hadoop import hdfs
 from flowyarn.io.filesystems import is_local, local_path, reading, writing
 from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
 from flowyarn_engine.checkpoint.object_files import ObjectFiles
+from flowyarn_engine.checkpoint.remote import BUFFER_BYTES
 
 #: The number of files copied concurrently. HDFS takes half a second per file, however small the
 #: file is.
 COPIES_MAX: Final = 8
-#: The buffer size in bytes for copying files. Each concurrent copy uses at most two buffers.
-_COPIED_BYTES: Final = 1 << 20
 #: The permissions of a directory that only its owner can open.
 PRIVATE: Final = 0o700
 
@@ -77,9 +79,20 @@ class Files(Protocol):
     def open(self, path: str) -> BinaryIO:
         """Open a seekable file for reading."""
 
+    def chunks(self, path: str) -> Iterator[bytes]:
+        """Yield the contents of a file in parts of about `remote.BUFFER_BYTES`."""
+
 
 class LocalFiles:
-    """The local file system, including mounted file systems."""
+    """The local file system, including mounted file systems.
+
+    Args:
+        durable: Whether closing a file of `open_new` syncs it to disk. A task's working files are
+            useless after a crash of the machine, so they need no sync.
+    """
+
+    def __init__(self, *, durable: bool = True) -> None:
+        self._durable = durable
 
     def make_directory(self, path: str) -> None:
         """Create a directory. The path must not exist."""
@@ -156,14 +169,21 @@ class LocalFiles:
             return file.read()
 
     def open_new(self, path: str) -> BinaryIO:
-        """Open a new file for writing. The path must not exist, and closing syncs it to disk."""
+        """Open a new file for writing. The path must not exist."""
         with writing(path):
-            return _SyncedFile(local_path(path))
+            if self._durable:
+                return _SyncedFile(local_path(path))
+            return open(local_path(path), "xb", opener=_open_like_parent)
 
     def open(self, path: str) -> BinaryIO:
         """Open a seekable file for reading."""
         with reading(path):
             return open(local_path(path), "rb")
+
+    def chunks(self, path: str) -> Iterator[bytes]:
+        """Yield the contents of a file in parts."""
+        with self.open(path) as file:
+            yield from iter(partial(file.read, BUFFER_BYTES), b"")
 
 
 def _parent_mode(path: str) -> int:
@@ -204,7 +224,7 @@ def copy_files(
     target: Files,
     paths: Iterable[tuple[str, str]],
     stopped: Callable[[], bool] = lambda: False,
-) -> None:
+) -> dict[str, int]:
     """Copy immutable files, using hard links where possible.
 
     Args:
@@ -212,30 +232,52 @@ def copy_files(
         target: The file system to write to.
         paths: Pairs of source and target path. The target paths must not exist.
         stopped: A callable that returns true to skip the remaining files.
-    """
 
-    def copy(path: tuple[str, str]) -> None:
-        if not stopped():
-            _copy(source, path[0], target, path[1])
+    Returns:
+        The CRC-32 of each file that was copied instead of linked, under both of its paths.
+    """
+    checksums: dict[str, int] = {}
+
+    def copy(pair: tuple[str, str]) -> None:
+        if not stopped() and not _link(source, pair[0], target, pair[1]):
+            checksums.update(dict.fromkeys(pair, _copy(source, pair[0], target, pair[1])))
 
     with ThreadPoolExecutor(COPIES_MAX, "flowyarn-copy") as threads:
         for _ in threads.map(copy, paths):
             pass  # iterating re-raises the exception of a failed copy
+    return checksums
 
 
-def _copy(source: Files, path: str, target: Files, copy: str) -> None:
-    if _can_link(source, path, target, copy):
-        try:
-            os.link(local_path(path), local_path(copy))
-        except OSError:
-            pass  # hard links cannot cross devices, and some file systems do not support them
-        else:
-            # reset the permissions, which RocksDB derived from the umask
-            with suppress(PermissionError):
-                os.chmod(local_path(copy), _parent_mode(local_path(copy)) & 0o644)
-            return
-    with source.open(path) as data, target.open_new(copy) as file:
-        shutil.copyfileobj(data, file, _COPIED_BYTES)
+def _copy(source: Files, path: str, target: Files, copy: str) -> int:
+    """Copy a file, and return its CRC-32."""
+    chunks, checksum = source.chunks(path), 0
+    first = next(chunks, b"")  # a missing source must not leave an empty copy
+    with target.open_new(copy) as file:
+        for chunk in chain([first], chunks):
+            checksum = zlib.crc32(chunk, checksum)
+            write_all(file, chunk)
+    return checksum
+
+
+def write_all(file: BinaryIO, data: bytes) -> None:
+    """Write all of `data`, also to an unbuffered file that accepts only a part at a time."""
+    written = file.write(data)
+    while written < len(data):
+        written += file.write(data[written:])
+
+
+def _link(source: Files, path: str, target: Files, copy: str) -> bool:
+    """Try to create a hard link, and return whether that succeeded."""
+    if not _can_link(source, path, target, copy):
+        return False
+    try:
+        os.link(local_path(path), local_path(copy))
+    except OSError:  # hard links cannot cross devices, and some file systems do not support them
+        return False
+    # Reset the permissions, which RocksDB derived from the umask.
+    with suppress(PermissionError):
+        os.chmod(local_path(copy), _parent_mode(local_path(copy)) & 0o644)
+    return True
 
 
 def _can_link(source: Files, path: str, target: Files, copy: str) -> bool:

@@ -6,7 +6,7 @@ exist yet.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO
 
 from flowyarn.hadoop import hdfs
@@ -107,6 +107,23 @@ class HdfsFiles:
     def open(self, path: str) -> BinaryIO:
         """Open a seekable file for reading."""
         return remote.reader(path, self._call("read", path), self._timeout)
+
+    def chunks(self, path: str) -> Iterator[bytes]:
+        """Yield the contents of a file in parts.
+
+        This sends one request per block to the DataNodes, whereas `open` sends one per read.
+        """
+        packets = iter(self._call("read", path))
+
+        def next_chunk() -> bytes:
+            parts, size = [], 0
+            while size < remote.BUFFER_BYTES and (packet := next(packets, None)) is not None:
+                parts.append(packet)
+                size += len(packet)
+            return b"".join(parts)
+
+        while chunk := remote.call_with_timeout(path, next_chunk, self._timeout):
+            yield chunk
 
     def _call(self, method: str, path: str, *arguments: Any) -> Any:
         call = getattr(hdfs.filesystem(path).client, method)

@@ -1,6 +1,7 @@
 """The local copies of checkpoint files on a TaskManager, for local recovery.
 
-    <directory>/chk-<n>/<name>.<crc32>
+    <directory>/chk-<n>/<name>.<crc32>             the copy
+                        <name>.<size>-<mtime>.stamp  an empty file, only for RocksDB's files
 
 All tasks of a job on one TaskManager share the directories, which outlive their slot processes. A
 name is never reused for other content. A file is therefore valid for every checkpoint that refers
@@ -9,6 +10,11 @@ while the database still uses the files.
 
 The copies are only a cache. If a copy cannot be written, is missing or has a wrong checksum, the
 task reads the file from the checkpoint.
+
+Verifying all checksums would make the time of a recovery grow with the state. A copy is therefore
+accepted unread if its stamp shows that it is unmodified. The disk may still have corrupted it, but
+RocksDB verifies each block that it reads, so the task would fail. A stamp is valid only once, so
+the following restart finds the damage.
 """
 
 from __future__ import annotations
@@ -51,15 +57,27 @@ class LocalState:
         device = _device(local_path(checkpoints)) if is_local(checkpoints) else None
         return LocalState([path for path in directories if _device(path) != device])
 
-    def add(self, checkpoint_id: int, paths: Mapping[str, str]) -> None:
-        """Link immutable files, which are specified as paths by name."""
+    def add(
+        self, checkpoint_id: int, paths: Mapping[str, str], checksums: Mapping[str, int] = {}
+    ) -> None:
+        """Link RocksDB's files.
+
+        Args:
+            paths: The path of each file, by name.
+            checksums: The CRC-32 of the files whose checksum is known, by path.
+        """
         copies = self._copies()
         for name, path in paths.items() if self._directories else ():
             with suppress(OSError):
-                file_name = copies[name].name if name in copies else name + _suffix(_crc32(path))
+                if name in copies:
+                    file_name = copies[name].name
+                else:
+                    file_name = name + _suffix(checksums.get(path) or _crc32(path))
                 for directory in self._directories:
                     with suppress(OSError):  # a link cannot cross file systems
-                        os.link(path, _checkpoint_directory(directory, checkpoint_id) / file_name)
+                        copy = _checkpoint_directory(directory, checkpoint_id) / file_name
+                        os.link(path, copy)
+                        copy.with_name(_stamp(copy)).touch()
                         break
 
     @contextmanager
@@ -102,14 +120,21 @@ class LocalState:
         for name in copies.keys() & names:
             path = copies[name]
             with suppress(OSError):
-                if _suffix(_crc32(path)) == path.suffix:
+                if self._remove(_stamp(path)) or _suffix(_crc32(path)) == path.suffix:
                     paths[name] = str(path)
             if name not in paths:
                 logger.warning("The local copy %s is damaged; reading the checkpoint instead", path)
-                for directory in self._checkpoint_directories():
-                    with suppress(OSError):
-                        (directory / path.name).unlink()
+                self._remove(path.name)
         return paths
+
+    def _remove(self, file_name: str) -> bool:
+        """Delete a file from the directories of all checkpoints, and return whether it existed."""
+        has_existed = False
+        for directory in self._checkpoint_directories():
+            with suppress(OSError):
+                (directory / file_name).unlink()
+                has_existed = True
+        return has_existed
 
     def remove_before(self, checkpoint_id: int, base_id: int = 0) -> None:
         """Delete the copies of the checkpoints before `checkpoint_id`, except for `base_id`."""
@@ -153,6 +178,12 @@ def _crc32(path: str | Path) -> int:
         while data := file.read(_READ_BYTES):
             checksum = zlib.crc32(data, checksum)
     return checksum
+
+
+def _stamp(copy: Path) -> str:
+    """Return the name of the stamp that matches the copy's current size and modification time."""
+    status = copy.stat()
+    return f"{copy.stem}.{status.st_size}-{status.st_mtime_ns}.stamp"
 
 
 def _suffix(checksum: int) -> str:

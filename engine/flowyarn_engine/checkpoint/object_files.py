@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from glob import has_magic
 from typing import Any, BinaryIO, Final, TypeVar
 
@@ -127,6 +127,12 @@ class ObjectFiles:
         """Open a seekable file for reading."""
         file = self._call(path, lambda files, plain: files.open(plain, "rb"))
         return remote.reader(path, file, self._timeout)
+
+    def chunks(self, path: str) -> Iterator[bytes]:
+        """Yield the contents of a file in parts."""
+        with self.open(path) as file:
+            while chunk := file.read(remote.BUFFER_BYTES):
+                yield chunk
 
     def _call(self, path: str, call: Callable[[Any, str], T]) -> T:
         files = hdfs.filesystem(path)

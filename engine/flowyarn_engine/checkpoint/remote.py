@@ -13,7 +13,8 @@ from flowyarn.hadoop import hdfs
 #: The timeout per call, in seconds. A NameNode can pause for half a minute during garbage
 #: collection, and the client also waits during a NameNode failover.
 TIMEOUT: Final = 60.0 + hdfs.retry_timeout_s()
-_BUFFER_BYTES: Final = 1024 * 1024
+#: The bytes that one call reads or writes.
+BUFFER_BYTES: Final = 1024 * 1024
 
 T = TypeVar("T")
 
@@ -65,7 +66,7 @@ def _translated(error: Exception, path: str) -> FlowyarnError:
 
 def reader(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
     """Wrap a file opened for reading with a buffer and a timeout per call."""
-    return io.BufferedReader(_RemoteFile(path, file, timeout, writes=False), _BUFFER_BYTES)
+    return io.BufferedReader(_RemoteFile(path, file, timeout, writes=False), BUFFER_BYTES)
 
 
 def writer(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
@@ -73,7 +74,7 @@ def writer(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
 
     The caller must close the returned stream to complete the file.
     """
-    return io.BufferedWriter(_RemoteFile(path, file, timeout, writes=True), _BUFFER_BYTES)
+    return io.BufferedWriter(_RemoteFile(path, file, timeout, writes=True), BUFFER_BYTES)
 
 
 class _RemoteFile(io.RawIOBase):

@@ -72,14 +72,15 @@ class RestoredFiles:
         """
         directory, copies = self._restore.directory, self._local_state.find(paths)
         links = [(copies[name], paths[name]) for name in copies]
-        copy_files(LocalFiles(), LocalFiles(), links)
+        working_files = LocalFiles(durable=False)
+        copy_files(working_files, working_files, links)
         downloads = [(self._paths[name], paths[name]) for name in paths if name not in copies]
         try:
-            copy_files(files_of(directory), LocalFiles(), downloads)
+            checksums = copy_files(files_of(directory), working_files, downloads)
         except FlowyarnError:
             check_files(directory, (path for path, _ in downloads))
             raise
-        self._local_state.add(self._restore.checkpoint_id, paths)
+        self._local_state.add(self._restore.checkpoint_id, paths, checksums)
         logger.info(
             "Restored %d of %d RocksDB files: %d from local copies, %d from %s",
             len(paths),

@@ -112,7 +112,7 @@ class StoredDatabase:
         """Download files, or create symbolic links if the snapshot is on this machine."""
         sources = [(self._paths[name], path) for name, path in paths.items()]
         if not is_local(self._directory):
-            copy_files(files_of(self._directory), LocalFiles(), sources)
+            copy_files(files_of(self._directory), LocalFiles(durable=False), sources)
             return
         # `copy_files` would change the permissions of the snapshot's files through hard links.
         for source, path in sources:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import tempfile
@@ -313,6 +314,15 @@ def test_subtasks_recover_from_local_copies_unless_they_are_damaged(
     slots_of(cluster.task_manager)[0].kill()
     await_running(client, restarts=2)
     assert copies and all(not path.exists() or path.read_bytes() != b"damaged" for path in copies)
+
+    if backend == "rocksdb":
+        await_condition(has_state)
+        for path in (path for root in local_roots(cluster) for path in stored_files(root)):
+            status = path.stat()
+            path.write_bytes(bytes(status.st_size))  # like a disk that corrupts files silently
+            os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+        slots_of(cluster.task_manager)[0].kill()
+        await_running(client, restarts=4)
     job.go.touch()
     client.get_job_execution_result().result(DEADLINE_S)
     job.check()

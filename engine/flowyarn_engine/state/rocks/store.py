@@ -103,6 +103,13 @@ def memory_bytes(configuration: Mapping[str, str]) -> int:
     return Configuration(dict(configuration)).get(options.ROCKSDB_MEMORY)
 
 
+class UnreadableFilesError(StateError):
+    """Restored files are corrupt. A restart helps only if they were local copies."""
+
+    suppresses_restarts = False
+    persists = True
+
+
 class SharedMemory:
     """A RocksDB block cache and write buffer manager that several databases share.
 
@@ -292,7 +299,11 @@ class RocksStore:
         try:
             self._open()
         except Exception as error:
-            raise StateError("cannot open the restored RocksDB files", detail=str(error)) from error
+            raise UnreadableFilesError(
+                "cannot open the restored RocksDB files",
+                detail=str(error),
+                hint="if this error recurs, start the job from another checkpoint",
+            ) from error
         self.has_changed = True
         if ranges is not None:
             self._delete_outside(ranges)

@@ -20,7 +20,8 @@ class SharedUpload:
         directory: The destination directory.
         new: Maps the local name of each file that must be uploaded to its destination name.
         wake: Called on the upload thread when the upload ends.
-        keep: Called on that thread with all files after a successful upload, for local recovery.
+        keep: Called on that thread after a successful upload, with the arguments of
+            `LocalState.add` that follow the checkpoint ID.
 
     Attributes:
         ended: Whether the upload has finished. `error` is set if it failed.
@@ -34,7 +35,7 @@ class SharedUpload:
         directory: str,
         new: Mapping[str, str],
         wake: Callable[[], None],
-        keep: Callable[[Mapping[str, str]], None],
+        keep: Callable[[Mapping[str, str], Mapping[str, int]], None],
     ) -> None:
         self.ended = False
         self.error: Exception | None = None
@@ -71,8 +72,8 @@ class SharedUpload:
             self.reused_bytes = sum(sizes[name] for name in sizes.keys() - self._new.keys())
             with filesystems.writing(self._directory):
                 target = files_of(self._directory)
-                copy_files(LocalFiles(), target, paths, stopped=lambda: self._dropped)
-            self._keep(files.paths)
+                checksums = copy_files(LocalFiles(), target, paths, stopped=lambda: self._dropped)
+            self._keep(files.paths, checksums)
         except Exception as error:  # a storage library may raise any exception
             self.error = error
         if self._dropped or self.error is not None:

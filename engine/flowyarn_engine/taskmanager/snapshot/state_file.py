@@ -10,10 +10,10 @@ import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from queue import SimpleQueue
-from typing import BinaryIO, Final
+from typing import Final
 
 from flowyarn.io import filesystems
-from flowyarn_engine.checkpoint.files import Files, files_of
+from flowyarn_engine.checkpoint.files import Files, files_of, write_all
 
 #: The limit on queued bytes: enough to keep the storage busy without using much memory.
 WAITING_BYTES_MAX: Final = 4 << 20
@@ -96,7 +96,7 @@ class StateFile:
         file = files.open_new(self._path)
         try:
             while (part := self._parts.get()) is not None and not self._dropped:
-                _write(file, part)
+                write_all(file, part)
                 copy(part)
                 self._written_bytes += len(part)
                 if self._was_full:
@@ -114,10 +114,3 @@ class StateFile:
                 # A file that cannot be removed here is deleted with the checkpoint directory.
                 with suppress(Exception):
                     files.remove(self._path)
-
-
-def _write(file: BinaryIO, part: bytes) -> None:
-    """Write the whole part, handling partial writes to an unbuffered file."""
-    written = file.write(part)
-    while written < len(part):
-        written += file.write(part[written:])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,6 +17,7 @@ def local(tmp_path: Path) -> LocalState:
     (tmp_path / "local").mkdir()
     state = LocalState([str(tmp_path / "local")])
     (tmp_path / "table").write_bytes(b"rows")
+    os.utime(tmp_path / "table", (0, 0))
     state.add(1, {"a.sst": str(tmp_path / "table")})
     (tmp_path / "table").unlink()
     with state.writing(2, "b.state") as write:
@@ -36,11 +38,23 @@ def test_copies_are_found_by_name(local: LocalState) -> None:
 @pytest.mark.parametrize(
     "damage", [Path.unlink, lambda path: path.write_bytes(b"rowS"), lambda p: p.write_bytes(b"ro")]
 )
-def test_damaged_copy_is_discarded(local: LocalState, damage: Callable[[Path], object]) -> None:
-    path = Path(local.find(["a.sst"])["a.sst"])
+def test_damaged_copy_is_discarded(
+    local: LocalState, tmp_path: Path, damage: Callable[[Path], object]
+) -> None:
+    [path] = tmp_path.glob("local/chk-1/a.sst.????????")
     damage(path)
     assert contents(local) == {"b.state": b"two parts"}
     assert not path.exists()
+
+
+def test_silent_corruption_is_found_by_second_restore(local: LocalState, tmp_path: Path) -> None:
+    [path] = tmp_path.glob("local/chk-1/a.sst.????????")
+    local.add(2, {"a.sst": str(path)})
+    path.write_bytes(b"rowS")
+    os.utime(path, (0, 0))
+    assert contents(local)["a.sst"] == b"rowS", "the first restore must not read the file"
+    local.add(2, {"a.sst": str(path)})  # as the restored task does
+    assert "a.sst" not in contents(local)
 
 
 def test_failed_write_leaves_no_copy(local: LocalState, tmp_path: Path) -> None:

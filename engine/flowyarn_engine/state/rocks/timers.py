@@ -22,12 +22,19 @@ from flowyarn_engine.state.rocks.store import RocksStore, Row, after_prefix, run
 from flowyarn_engine.state.table import Part
 from flowyarn_engine.state.timers import Timer, TimerQueue
 
-#: When more timers than this are in memory (about 8 MB), half of them are spilled to disk, which
-#: takes about 50 ms.
+#: The limits for the timers in memory, by number (about 8 MB) and by the size of their encoded
+#: keys. At either limit, half of the timers are spilled to disk, which takes about 50 ms.
 IN_MEMORY_TIMERS_MAX: Final = 32_768
+_IN_MEMORY_BYTES_MAX: Final = 4 << 20
 
-#: The number of timers that are read from disk at a time.
+#: The limits for the timers that are read from disk at a time, by number and by pickled size.
 FETCHED_MAX: Final = 8_192
+_FETCHED_BYTES_MAX: Final = 1 << 20
+
+#: Measuring every key would slow down `add`, so one key represents a sample of timers with these
+#: limits. The number is prime, so that keys of alternating sizes are all measured.
+_SAMPLE_TIMERS_MAX: Final = 127
+_SAMPLE_BYTES_MAX: Final = 128 << 10
 
 _BIAS: Final = 1 << 63
 _pack_row = struct.Struct(">HHQI").pack
@@ -55,9 +62,10 @@ class RocksTimerQueue(TimerQueue):
         self._store = store
         self.number = number
         self._max_parallelism = max_parallelism
-        #: The number of timers that can still be added before the queue checks whether it must
-        #: spill to disk.
-        self._room = IN_MEMORY_TIMERS_MAX
+        #: The number of timers in the current sample, and how many of them are yet to be added.
+        self._sample_size = self._room = 1
+        #: The timers that were added since the last spill, and the estimated size of their keys.
+        self._new_timers = self._new_bytes = 0
         #: For the prefix of each key group with spilled timers, a lower bound for their row keys.
         self._first_rows: dict[bytes, bytes] = {}
         #: The earliest timestamp in `_first_rows`, or None if no timers are spilled.
@@ -94,7 +102,22 @@ class RocksTimerQueue(TimerQueue):
         super().add(timestamp_ms, key, namespace)
         self._room -= 1
         if self._room <= 0:
-            self._spill()
+            self._end_sample(len(encode_key(key)))
+
+    def _end_sample(self, key_bytes: int) -> None:
+        """Account for the timers of the current sample, and spill if they reach half a limit."""
+        self._new_timers += self._sample_size
+        self._new_bytes += self._sample_size * key_bytes
+        if self._new_timers >= IN_MEMORY_TIMERS_MAX // 2 or (
+            self._new_bytes >= _IN_MEMORY_BYTES_MAX // 2
+        ):
+            self._spill(self._new_timers)
+            self._new_timers = self._new_bytes = 0
+        self._sample_size = self._room = min(
+            _SAMPLE_TIMERS_MAX,
+            _SAMPLE_BYTES_MAX // key_bytes + 1,
+            IN_MEMORY_TIMERS_MAX // 2 - self._new_timers,
+        )
 
     def delete(self, timestamp_ms: int, key: Any, namespace: Any = None) -> None:
         """Delete a timer if it exists."""
@@ -132,8 +155,6 @@ class RocksTimerQueue(TimerQueue):
     def due(self, time_ms: int) -> Iterator[Timer]:
         """Remove and yield the timers due at `time_ms` as (timestamp, key, namespace)."""
         while True:
-            if self._stored_until(time_ms):
-                self._fetch()
             limit_ms = time_ms if self._first_ms is None else min(time_ms, self._first_ms)
             for timer in super().due(limit_ms):
                 yield timer
@@ -141,16 +162,18 @@ class RocksTimerQueue(TimerQueue):
                     # A timer callback registered new timers, which spilled due timers to disk.
                     # Fetch those first to keep the firing order.
                     break
-            if not self._stored_until(time_ms):
-                return
+            else:
+                if not self._stored_until(time_ms):
+                    return
+                # Fetching comes last, because a caller may take only a few timers per call.
+                self._fetch()
 
     def _stored_until(self, time_ms: int) -> bool:
         return self._first_ms is not None and self._first_ms <= time_ms
 
-    def _spill(self) -> None:
-        self._room = IN_MEMORY_TIMERS_MAX // 2
+    def _spill(self, left_max: int) -> None:
         batch, first_rows = self._store.new_batch(), self._first_rows
-        for timer in self.take_later(IN_MEMORY_TIMERS_MAX // 2):
+        for timer in self.take_later(left_max):
             row = self._row(*timer)
             batch.put(row, pickling.dumps(timer[1:], "a timer key"))
             if row < first_rows.setdefault(row[_GROUP], row):
@@ -159,22 +182,27 @@ class RocksTimerQueue(TimerQueue):
         self._update_first_ms()
 
     def _fetch(self) -> None:
-        """Move about `FETCHED_MAX` of the earliest timers from disk to memory.
+        """Move the earliest timers from disk to memory, until they reach a limit.
 
         This is a k-way merge of the key groups, in chunks. Only the key group with the earliest
         timer is read. At most one chunk per key group is therefore fetched ahead of its turn.
         """
         first_rows, batch = self._first_rows, self._store.new_batch()
         chunk_size = -(-FETCHED_MAX // len(first_rows))
+        chunk_bytes, fetched_bytes = _FETCHED_BYTES_MAX // len(first_rows), 0
         heap = [(row[_TIME], group) for group, row in first_rows.items()]
         heapify(heap)
-        while heap and len(batch) < FETCHED_MAX:
+        while heap and len(batch) < FETCHED_MAX and fetched_bytes < _FETCHED_BYTES_MAX:
             _, group = heappop(heap)
             rows = self._store.rows(group, first_rows.pop(group))
+            end_bytes = fetched_bytes + chunk_bytes
             for row, data in islice(rows, chunk_size):
                 key, namespace = pickling.loads(data)
                 super().add(_time_of(row), normalize_key(key), namespace)
                 batch.delete(row)
+                fetched_bytes += len(data)
+                if fetched_bytes >= end_bytes:
+                    break
             if following := next(rows, (b"",))[0]:
                 first_rows[group] = following
                 heappush(heap, (following[_TIME], group))
@@ -189,7 +217,7 @@ class RocksTimerQueue(TimerQueue):
         """
         group = self._row(0, key, None)[_GROUP]
         rows = islice(self._store.rows(group, self._first_rows.get(group, b"")), FETCHED_MAX)
-        stored = [(_time_of(row), *pickling.loads(data)) for row, data in rows]
+        stored = ((_time_of(row), *pickling.loads(data)) for row, data in rows)
         return super().of_key(key) + [
             (time, namespace) for time, timer_key, namespace in stored if timer_key == key
         ]

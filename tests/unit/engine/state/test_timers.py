@@ -135,6 +135,24 @@ def test_repeatedly_registered_timers_do_not_accumulate() -> None:
         assert list(queue.due(start + 400)) == [(start + 200, "a", None)]
 
 
+@pytest.mark.parametrize(("key_bytes", "count_max"), [(8, 3_000), (8_000, 600)])
+def test_rocksdb_limits_timers_in_memory_by_key_size(
+    tmp_path: Path, key_bytes: int, count_max: int
+) -> None:
+    store = RocksStore({}, str(tmp_path))
+    queue = RocksTimerQueue(store, 0, 8)
+    counts = []
+    for time in range(3_000):
+        queue.add(time, time.to_bytes(key_bytes))
+        counts.append(queue.count())
+    for time in range(3_000):
+        # Like a SQL operator, take only some of the due timers per call.
+        assert next(queue.due(3_000)) == (time, time.to_bytes(key_bytes), None)
+        counts.append(queue.count())
+    store.close()
+    assert count_max * 0.8 < max(counts) <= count_max
+
+
 def test_timestamps_beyond_int64_fire_in_order() -> None:
     queue = TimerQueue()
     for time in range(2**63 + 200, 2**63, -1):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import operator
 from abc import abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from flowyarn.datastream.state import (
@@ -33,6 +33,36 @@ class MergingListState(ListState[Any]):
     @abstractmethod
     def merge_namespaces(self, key: Any, target: Any, sources: Iterable[Any]) -> None:
         """Merge the key's lists from the `sources` namespaces into `target`."""
+
+
+class MapView(Collection[Any]):
+    """The entries, keys or values of a map that is too large to load.
+
+    Args:
+        read: Returns a new iterator over the same elements on each call.
+    """
+
+    def __init__(self, read: Callable[[], Iterator[Any]]) -> None:
+        self._read = read
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._read()
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __bool__(self) -> bool:
+        return any(True for _ in self)
+
+    def __contains__(self, value: object) -> bool:
+        return value in iter(self)
+
+
+def column_of(items: Iterable[tuple[Any, Any]], index: int) -> Collection[Any]:
+    """Return the keys (index 0) or values (index 1) of map entries, lazily for a `MapView`."""
+    if type(items) is MapView:
+        return MapView(lambda: map(operator.itemgetter(index), items))
+    return [item[index] for item in items]
 
 
 class Cell:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from flowyarn.datastream.state import (
@@ -23,7 +24,9 @@ from flowyarn_engine.state.objects import (
     Cell,
     HashMapAggregatingState,
     HashMapReducingState,
+    MapView,
     MergingListState,
+    column_of,
 )
 from flowyarn_engine.state.ttl import Stamped, TimeToLive
 from flowyarn_engine.state.types import resolve_state_type
@@ -200,15 +203,33 @@ class TtlMapState(MapState[Any, Any]):
     def contains(self, key: Any) -> bool:
         return self._apply_ttl(key, self._state.get(key)) is not None
 
-    def items(self) -> list[tuple[Any, Any]]:
-        entries = [(key, self._apply_ttl(key, stamped)) for key, stamped in self._state.items()]
+    def items(self) -> Collection[tuple[Any, Any]]:
+        items = self._state.items()
+        if type(items) is MapView:
+            return self._visible(items)
+        entries = [(key, self._apply_ttl(key, stamped)) for key, stamped in items]
         return [(key, stamped[0]) for key, stamped in entries if stamped is not None]
 
-    def keys(self) -> list[Any]:
-        return [key for key, _ in self.items()]
+    def _visible(self, items: MapView) -> MapView:
+        """Apply the TTL to a map that is too large to load, and return its visible entries.
 
-    def values(self) -> list[Any]:
-        return [value for _, value in self.items()]
+        The writes happen before the caller iterates, or they could undo the caller's own changes.
+        Entries that are invisible anyway are left to the background cleanup, which saves a scan.
+        """
+        ttl = self._ttl
+        expired_ms = -inf if ttl.show_expired else ttl.now_ms() - ttl.ttl_ms
+        if ttl.on_read or ttl.show_expired:
+            for key, stamped in items:
+                self._apply_ttl(key, stamped)
+        return MapView(
+            lambda: ((key, value) for key, (value, stamp_ms) in items if stamp_ms > expired_ms)
+        )
+
+    def keys(self) -> Collection[Any]:
+        return column_of(self.items(), 0)
+
+    def values(self) -> Collection[Any]:
+        return column_of(self.items(), 1)
 
     def is_empty(self) -> bool:
         return not any(self._apply_ttl(key, stamped) for key, stamped in self._state.items())

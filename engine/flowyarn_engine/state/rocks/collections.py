@@ -19,7 +19,6 @@ import pickle
 import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
-from operator import itemgetter
 from typing import Any, Final
 
 from flowyarn.datastream.state import MapState
@@ -27,9 +26,10 @@ from flowyarn.records.values import all_immutable, is_immutable
 from flowyarn_engine.keys.groups import encode_key
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.backends import Cursor, KeyedStateBackend
-from flowyarn_engine.state.objects import MergingListState
+from flowyarn_engine.state.objects import MapView, MergingListState, column_of
 from flowyarn_engine.state.rocks.rows import RocksRows
-from flowyarn_engine.state.table import DELETED, map_chunks
+from flowyarn_engine.state.rocks.store import Row
+from flowyarn_engine.state.table import DELETED, iter_chunks, map_chunks
 from flowyarn_engine.state.values import Keep, check_elements
 
 _MISSING: Final = object()
@@ -39,7 +39,7 @@ _MISSING: Final = object()
 CACHED_MAP_ENTRIES_MAX: Final = 1024
 
 #: List state is split across RocksDB rows. Once a row holds this many elements, the next append
-#: starts a new row. A single bulk append can exceed the limit.
+#: starts a new row. A bulk append can fill a row to twice the limit.
 PIECE_VALUES_MAX: Final = 256
 
 #: The threshold for compacting a fragmented list state on read. The list must span more RocksDB
@@ -166,10 +166,13 @@ class RocksCollections(RocksRows):
         return True
 
     def map_items(self, key: Any) -> Collection[tuple[Any, Any]]:
-        """Return the entries of a key's map, ordered by encoded map key."""
+        """Return the current entries of a key's map, ordered by encoded map key."""
         collection = self.cached(key)
         if not self.complete(key, collection, CACHED_MAP_ENTRIES_MAX):
-            return MapView(self, key)
+            if collection.changed:
+                self.write_back()
+            rows = self._store.frozen_rows(self._row_key(key))
+            return MapView(lambda: _parts_in(rows))
         alive = collection.alive()
         if not all_immutable(alive.values()):
             collection.changed.update(dict.fromkeys(alive))
@@ -256,21 +259,22 @@ class RocksCollections(RocksRows):
         self._store.delete_prefix(self._uncached_prefix(key))
 
     def parts(self, key: Any) -> Iterator[tuple[Any, Any]]:
-        """Yield the RocksDB rows of a key's list or map in order, ignoring the cache.
+        """Iterate over the RocksDB rows of a key's list or map in order, ignoring the cache.
 
         A map yields (map key, value) pairs. A list yields (sequence number, list of elements)
         pairs.
         """
-        for _, data in self._store.rows(self._row_key(key)):
-            stream = io.BytesIO(data)
-            value = pickling.load(stream)
-            yield pickling.load(stream), value
+        return _parts_in(self._store.rows(self._row_key(key)))
 
     # ------------------------------------------------------------------------------------ lists
 
     def append(self, key: Any, values: list[Any]) -> None:
         """Append values to a key's list without reading the list."""
         if not values:
+            return
+        if len(values) > PIECE_VALUES_MAX:
+            for chunk in iter_chunks(values, PIECE_VALUES_MAX):
+                self.append(key, chunk)
             return
         collection = self.cached(key)
         piece: Any = (
@@ -359,29 +363,11 @@ class RocksCollections(RocksRows):
             self._write(batch, size)
 
 
-class MapView(Collection[Any]):
-    """A view of a map that is too large to cache. Each iteration reads from RocksDB."""
-
-    def __init__(self, table: RocksCollections, key: Any, index: int | None = None) -> None:
-        self._table = table
-        self._key = key
-        self._index = index
-
-    def of(self, index: int) -> MapView:
-        """Return a view of only the keys (index 0) or only the values (index 1)."""
-        return MapView(self._table, self._key, index)
-
-    def __iter__(self) -> Iterator[Any]:
-        self._table.write_back()
-        pairs = self._table.parts(self._key)
-        return pairs if self._index is None else map(itemgetter(self._index), pairs)
-
-    def __len__(self) -> int:
-        self._table.write_back()
-        return sum(1 for _ in self._table.parts(self._key))
-
-    def __contains__(self, value: object) -> bool:
-        return any(value == item for item in self)
+def _parts_in(rows: Iterable[Row]) -> Iterator[tuple[Any, Any]]:
+    for _, data in rows:
+        stream = io.BytesIO(data)
+        value = pickling.load(stream)
+        yield pickling.load(stream), value
 
 
 class RocksMapState(MapState[Any, Any]):
@@ -417,16 +403,14 @@ class RocksMapState(MapState[Any, Any]):
         return self._table.map_items(self._cursor.key)
 
     def keys(self) -> Collection[Any]:
-        items = self.items()
-        return items.of(0) if isinstance(items, MapView) else [key for key, _ in items]
+        return column_of(self.items(), 0)
 
     def values(self) -> Collection[Any]:
-        items = self.items()
-        return items.of(1) if isinstance(items, MapView) else [value for _, value in items]
+        return column_of(self.items(), 1)
 
     def is_empty(self) -> bool:
         """Return whether the map has no entries."""
-        return next(iter(self.items()), None) is None
+        return not self.items()
 
     def clear(self) -> None:
         self._table.delete(self._cursor.key)

@@ -207,6 +207,24 @@ class StoreView:
         self._directory.remove()
 
 
+class FrozenRows:
+    """The rows that a key range had when this object was created, which can be read repeatedly.
+
+    A RocksDB iterator does not see later writes. It pins its files until it is garbage collected.
+    """
+
+    def __init__(self, database: rocksdict.Rdict, first: bytes, end: bytes) -> None:
+        self._first, self._end = first, end
+        self._iterator = _iterator(database, end)
+
+    def __iter__(self) -> Iterator[Row]:
+        first = self._first
+        # Each run starts with a seek, because nested loops share the iterator.
+        while run := next(runs_of(_rows_from(self._iterator, first)), None):
+            yield from run
+            first = run[-1][0] + b"\0"
+
+
 class Usage(NamedTuple):
     """The size of a database. `entries` includes overwritten rows and the `tombstones`."""
 
@@ -411,6 +429,10 @@ class RocksStore:
     def rows(self, prefix: bytes, first: bytes = b"") -> Iterator[Row]:
         """Iterate over the current rows with a key prefix in key order, starting at `first`."""
         return _rows(self._database, first or prefix, after_prefix(prefix))
+
+    def frozen_rows(self, prefix: bytes) -> FrozenRows:
+        """Return the current rows with a key prefix, unaffected by later writes."""
+        return FrozenRows(self._database, prefix, after_prefix(prefix))
 
     def freeze(self) -> tuple[dict[str, bytes], LinkedFiles]:
         """Snapshot the database as files.
@@ -641,7 +663,11 @@ def _iterator(database: rocksdict.Rdict, end: bytes) -> rocksdict.RdictIter:
 
 
 def _rows(database: rocksdict.Rdict, first: bytes, end: bytes) -> Iterator[Row]:
-    iterator = _iterator(database, end)
+    # As a generator, this function keeps the reference to `end`.
+    yield from _rows_from(_iterator(database, end), first)
+
+
+def _rows_from(iterator: rocksdict.RdictIter, first: bytes) -> Iterator[Row]:
     iterator.seek(first)
     while (key := iterator.key()) is not None:
         yield key, iterator.value()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import tempfile
+import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -148,6 +149,78 @@ def test_large_map_lookup_does_not_scan_map(
     assert [next(items) for _ in range(3)] == [(0, 0), (1, -1), (2, -2)]
     state.clear()
     assert state.is_empty() and next(items) == (3, -3), "an open iterator must not see the clear"
+
+
+def test_bulk_append_is_split_into_rows(backend: RocksDBStateBackend) -> None:
+    state = backend.get_state(ListStateDescriptor("l", LONG))
+    backend.key = "k"
+    state.add_all(range(100))
+    backend.table("l", "list", False).write_back()
+    assert max(len(piece) for _, piece in backend.table("l", "list", False).parts("k")) == 3
+    assert state.get() == list(range(100))
+
+
+def ttl_map(backend: Any, *, on_read: bool, show_expired: bool = False) -> Any:
+    """Return the map state of one key, with a TTL of 10 ms."""
+    builder = StateTtlConfig.new_builder(Time.milliseconds(10))
+    if on_read:
+        builder.update_ttl_on_read_and_write()
+    if show_expired:
+        builder.return_expired_if_not_cleaned_up()
+    descriptor = MapStateDescriptor("m", LONG, Types.PICKLED_BYTE_ARRAY())
+    descriptor.enable_time_to_live(builder.build())
+    backend.key = "k"
+    return backend.get_state(descriptor)
+
+
+@pytest.mark.parametrize("on_read", [False, True])
+def test_large_ttl_map_is_iterated_lazily(backend: RocksDBStateBackend, on_read: bool) -> None:
+    state = ttl_map(backend, on_read=on_read)
+    state.put_all(dict.fromkeys(range(500), bytes(16_000)))
+    tracemalloc.start()
+    try:
+        assert sum(map(len, state.values())) == 8_000_000
+        assert sum(state.keys()) == sum(key for key, _ in state.items()) == sum(range(500))
+        assert tracemalloc.get_traced_memory()[1] < 2_000_000
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("show_expired", [False, True])
+@pytest.mark.parametrize("on_read", [False, True])
+def test_large_ttl_map_applies_ttl_when_items_is_called(
+    backend: RocksDBStateBackend, monkeypatch: pytest.MonkeyPatch, on_read: bool, show_expired: bool
+) -> None:
+    monkeypatch.setattr(rows.RocksRows, "sweep", lambda *_: b"")  # no background cleanup
+    state = ttl_map(backend, on_read=on_read, show_expired=show_expired)
+    clock: Any = backend._clock
+    state.put_all(dict.fromkeys(range(20), "old"))
+    clock.advance(5)
+    state.put_all(dict.fromkeys(range(10, 20), "new"))
+    backend.table("m", "map", False, True).write_back()
+    clock.advance(5)
+    items = state.items()
+    clock.advance(5)
+    expected = [(key, "old") for key in range(10) if show_expired]
+    assert list(items) == list(items) == expected + [(key, "new") for key in range(10, 20)]
+    assert list(state.keys()) == (list(range(10, 20)) if on_read or show_expired else [])
+
+
+@pytest.mark.parametrize("has_ttl", [False, True])
+def test_large_map_view_ignores_later_changes(backend: RocksDBStateBackend, has_ttl: bool) -> None:
+    backend.key = "k"
+    descriptor = MapStateDescriptor("m", LONG, Types.PICKLED_BYTE_ARRAY())
+    state = ttl_map(backend, on_read=True) if has_ttl else backend.get_state(descriptor)
+    before = dict.fromkeys(range(20), bytes(50_000))  # several runs of rows
+    state.put_all(before)
+    items = state.items()
+    state.clear()
+    for key, _ in items:
+        state.put(19 - key, b"new")
+        state.remove(15)
+        assert len(items) == 20
+    assert dict(items) == before
+    assert dict(state.items()) == {key: b"new" for key in range(20) if key != 15}
 
 
 def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Path) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import groupby
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.typeinfo import TypeInformation
@@ -27,6 +28,9 @@ _ROWS_MAX: Final = 65_536
 #: Keyed state is written in at most this many ranges of key groups. A restored task skips the
 #: ranges of other tasks.
 _RANGES_MAX: Final = 16
+
+#: The target size of a piece. A task loads a whole piece at once when it restores the state.
+_PIECE_BYTES: Final = 256 << 10
 
 #: Converts a value of a column.
 Make = Callable[[Any], Any]
@@ -153,12 +157,22 @@ class NewState:
             )
             yield from self._serialize(info, entries if self.content == TIMERS else entries.items())
 
-    def _serialize(self, info: StateInfo, entries: Any) -> Iterator[Piece]:
-        rest = iter(entries)
-        while chunk := list(islice(rest, PIECE_ENTRIES)):
-            pairs = info.distribution == "broadcast" or info.content not in (TIMERS, "items")
-            data = tuple(map(list, zip(*chunk, strict=True))) if pairs else chunk
-            yield Piece(info, len(chunk), pickling.dumps(data, f"state {self.name!r}"))
+    def _serialize(self, info: StateInfo, entries: Iterable[Any]) -> Iterator[Piece]:
+        """Yield pieces of about `_PIECE_BYTES`. A list or map can continue in the next piece."""
+        is_collection = info.content in ("list", "map")
+        if is_collection:
+            elements_of: Any = dict.items if info.content == "map" else iter
+            entries = ((key, element) for key, value in entries for element in elements_of(value))
+        elements = list(entries)
+        start, count = 0, PIECE_ENTRIES
+        while chunk := elements[start : start + count]:
+            entry_count, content = _piece_content(info, chunk)
+            data = pickling.dumps(content, f"state {self.name!r}")
+            count = max(1, min(len(chunk) * _PIECE_BYTES // len(data), 2 * count, PIECE_ENTRIES))
+            if len(data) <= 2 * _PIECE_BYTES or len(chunk) == 1:  # otherwise, retry with fewer
+                is_continued = is_collection and start > 0 and elements[start - 1][0] is chunk[0][0]
+                yield Piece(info, entry_count - is_continued, data)
+                start += len(chunk)
 
     def _values(self, batch: pa.RecordBatch, place: Place, *, is_key: bool = False) -> list[Any]:
         """Return the keys or values of a batch as Python objects."""
@@ -179,6 +193,20 @@ class NewState:
             error.message = f"{subject} {self.name!r}: {error.message}"
             error.hint = "cast the column, or declare its actual type"
             raise
+
+
+def _piece_content(info: StateInfo, chunk: list[Any]) -> tuple[int, Any]:
+    """Return the number of entries in a chunk, and the object that its piece stores.
+
+    For list state and map state, the chunk has one pair of a key and an element per element.
+    """
+    if info.content in (TIMERS, "items"):
+        return len(chunk), chunk
+    if info.content in ("list", "map"):
+        collect: Any = dict if info.content == "map" else list
+        groups = groupby(chunk, itemgetter(0))
+        chunk = [(key, collect(map(itemgetter(1), pairs))) for key, pairs in groups]
+    return len(chunk), tuple(map(list, zip(*chunk, strict=True)))
 
 
 def _read(columns: pa.RecordBatch, *, as_dicts: bool) -> list[Any]:

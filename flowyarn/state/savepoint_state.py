@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 #: The target number of rows per batch. A batch can be larger, because the chunks in which state is
 #: stored are not split.
-BATCH_ROWS: Final = 65_536
+BATCH_ROWS: Final = 16_384
 _BATCH_BYTES: Final = 4 << 20
 #: A list or map that is stored in parts is split into several rows of about this serialized size.
 _ROW_BYTES: Final = 4 << 20
@@ -37,10 +37,10 @@ class SavepointState:
 
     Get instances from `SavepointReader.state` or `SavepointReader.states`. The table has one row
     per key, or per key and window for window state. For timers and non-keyed list state, it has one
-    row per timer or item. A list or map of more than 4 MiB from the RocksDB state backend is split
-    into consecutive rows with the same key. The table can be passed to anything that accepts an
-    Arrow stream, such as `pyarrow.table(state)`, `polars.DataFrame(state)` or
-    `SavepointWriter.with_state`.
+    row per timer or item. A list or map of more than 4 MiB from the RocksDB state backend or from
+    `SavepointWriter` is split into consecutive rows with the same key. The table can be passed to
+    anything that accepts an Arrow stream, such as `pyarrow.table(state)`, `polars.DataFrame(state)`
+    or `SavepointWriter.with_state`.
 
     Args:
         directory: The savepoint directory.

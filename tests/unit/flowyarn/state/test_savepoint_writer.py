@@ -6,6 +6,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
@@ -201,3 +202,27 @@ def test_restore_rejects_state_declared_with_different_type(tmp_path: Path) -> N
     backend = restore(writer.write(str(tmp_path / "made")), HashMapStateBackend(128, ManualClock()))
     with pytest.raises(StateError, match="'count' was saved as Long, and is declared as String"):
         backend.get_state(ValueStateDescriptor("count", TEXT))
+
+
+@pytest.mark.parametrize("content", ["value", "list", "map"])
+def test_large_state_is_written_in_small_pieces(tmp_path: Path, content: str) -> None:
+    texts = [f"{number:8000}" for number in range(300)]
+    descriptor, arrow_type, expected = {
+        "value": (ValueStateDescriptor("x", TEXT), pa.string(), dict(enumerate(texts))),
+        "list": (ListStateDescriptor("x", TEXT), pa.list_(pa.string()), {0: texts, 1: ["a"]}),
+        "map": (
+            MapStateDescriptor("x", LONG, TEXT),
+            pa.map_(pa.int64(), pa.string()),
+            {0: {7: "a"}, 1: dict(enumerate(texts))},
+        ),
+    }[content]
+    table = pa.table({"key": list(expected), "value": pa.array(expected.values(), arrow_type)})
+    writer = SavepointWriter.new_savepoint(max_parallelism=1)
+    path = writer.with_state("counts", descriptor, table).write(str(tmp_path / "new"))
+    pieces: list[Any] = []
+    restore(path, SimpleNamespace(restore=pieces.append))
+    assert max(len(piece.data) for piece in pieces) <= 512 << 10
+    backend = restore(path, HashMapStateBackend(1, ManualClock()))
+    assert dict(backend._tables["x"].items()) == expected
+    state = SavepointReader.read(path).state("counts", "x")
+    assert state.entries == len(expected) and state.to_table() == table

@@ -194,8 +194,7 @@ class KeepValues(Keeper):
 class KeepCollections(Keeper):
     """Stores a list for each even key and a map for each odd key.
 
-    It reads a map entry by entry and leaves the lists to `check_lists`, because `ListState.get`
-    loads a whole list, and `MapState.items` loads a whole map that has a TTL.
+    It leaves the lists to `check_lists`, because `ListState.get` loads a whole list.
     """
 
     def open(self, runtime_context: Any) -> None:
@@ -215,8 +214,8 @@ class KeepCollections(Keeper):
                 self.list.add(self.shape.payload(number))
             yield value
             return
-        for stored in range(number, self.shape.entries, COLLECTIONS) if number % 2 else ():
-            assert self.map.get(stored) == self.shape.payload(stored)
+        for stored, data in self.map.items():
+            assert data == self.shape.payload(stored)
             yield round_, stored
 
 
@@ -470,9 +469,9 @@ def test_operations_fit_in_a_fraction_of_the_state(
     job = Job(cluster, shape, directory)
 
     job.start(1)
-    job.run_round(FILL)
     job.wait(lambda: slot_limits(cluster))
     assert max(slot_limits(cluster)) <= shape.slot_mib * MIB
+    job.run_round(FILL)
     job.flow("checkpoint")
     assert job.checkpoint_bytes() >= state_bytes
     job.flow("checkpoint", "--full")

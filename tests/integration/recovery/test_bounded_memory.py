@@ -482,6 +482,7 @@ def test_operations_fit_in_a_fraction_of_the_state(
 
     native = job.stop("native")
     run_client(FLOW, "savepoint", "inspect", native)
+    assert export(native, directory / "state.parquet") >= state_bytes
     job.start(1, native)
     job.run_round(3)
     canonical = job.stop("canonical")

@@ -224,7 +224,8 @@ def copy_files(
     target: Files,
     paths: Iterable[tuple[str, str]],
     stopped: Callable[[], bool] = lambda: False,
-) -> dict[str, int]:
+    checksums: dict[str, int] | None = None,
+) -> None:
     """Copy immutable files, using hard links where possible.
 
     Args:
@@ -232,31 +233,25 @@ def copy_files(
         target: The file system to write to.
         paths: Pairs of source and target path. The target paths must not exist.
         stopped: A callable that returns true to skip the remaining files.
-
-    Returns:
-        The CRC-32 of each file that was copied instead of linked, under both of its paths.
+        checksums: Receives the CRC-32 of each file that is not linked, under both of its paths.
     """
-    checksums: dict[str, int] = {}
 
     def copy(pair: tuple[str, str]) -> None:
-        if not stopped() and not _link(source, pair[0], target, pair[1]):
-            checksums.update(dict.fromkeys(pair, _copy(source, pair[0], target, pair[1])))
+        if stopped() or _link(source, pair[0], target, pair[1]):
+            return
+        chunks, checksum = source.chunks(pair[0]), 0
+        first = next(chunks, b"")  # a missing source must not leave an empty copy
+        with target.open_new(pair[1]) as file:
+            for chunk in chain([first], chunks):
+                write_all(file, chunk)
+                if checksums is not None:
+                    checksum = zlib.crc32(chunk, checksum)
+        if checksums is not None:
+            checksums.update(dict.fromkeys(pair, checksum))
 
     with ThreadPoolExecutor(COPIES_MAX, "flowyarn-copy") as threads:
         for _ in threads.map(copy, paths):
             pass  # iterating re-raises the exception of a failed copy
-    return checksums
-
-
-def _copy(source: Files, path: str, target: Files, copy: str) -> int:
-    """Copy a file, and return its CRC-32."""
-    chunks, checksum = source.chunks(path), 0
-    first = next(chunks, b"")  # a missing source must not leave an empty copy
-    with target.open_new(copy) as file:
-        for chunk in chain([first], chunks):
-            checksum = zlib.crc32(chunk, checksum)
-            write_all(file, chunk)
-    return checksum
 
 
 def write_all(file: BinaryIO, data: bytes) -> None:

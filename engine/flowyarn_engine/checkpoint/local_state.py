@@ -57,8 +57,15 @@ class LocalState:
         device = _device(local_path(checkpoints)) if is_local(checkpoints) else None
         return LocalState([path for path in directories if _device(path) != device])
 
+    def new_checksums(self) -> dict[str, int] | None:
+        """Return a dict in which `copy_files` collects checksums for `add`, if any are needed."""
+        return {} if self._directories else None
+
     def add(
-        self, checkpoint_id: int, paths: Mapping[str, str], checksums: Mapping[str, int] = {}
+        self,
+        checkpoint_id: int,
+        paths: Mapping[str, str],
+        checksums: Mapping[str, int] | None = None,
     ) -> None:
         """Link RocksDB's files.
 
@@ -72,7 +79,7 @@ class LocalState:
                 if name in copies:
                     file_name = copies[name].name
                 else:
-                    file_name = name + _suffix(checksums.get(path) or _crc32(path))
+                    file_name = name + _suffix((checksums or {}).get(path) or _crc32(path))
                 for directory in self._directories:
                     with suppress(OSError):  # a link cannot cross file systems
                         copy = _checkpoint_directory(directory, checkpoint_id) / file_name

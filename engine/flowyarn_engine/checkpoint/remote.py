@@ -74,7 +74,18 @@ def writer(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
 
     The caller must close the returned stream to complete the file.
     """
-    return io.BufferedWriter(_RemoteFile(path, file, timeout, writes=True), BUFFER_BYTES)
+    return _Writer(_RemoteFile(path, file, timeout, writes=True), BUFFER_BYTES)
+
+
+class _Writer(io.BufferedWriter):
+    """A buffered writer that passes on large `bytes` objects without copying them."""
+
+    def write(self, data: Any) -> int:
+        if not isinstance(data, bytes) or len(data) < BUFFER_BYTES:
+            return super().write(data)
+        self.flush()
+        self.raw.write(data)
+        return len(data)
 
 
 class _RemoteFile(io.RawIOBase):

@@ -75,8 +75,9 @@ class RestoredFiles:
         working_files = LocalFiles(durable=False)
         copy_files(working_files, working_files, links)
         downloads = [(self._paths[name], paths[name]) for name in paths if name not in copies]
+        checksums = self._local_state.new_checksums()
         try:
-            checksums = copy_files(files_of(directory), working_files, downloads)
+            copy_files(files_of(directory), working_files, downloads, checksums=checksums)
         except FlowyarnError:
             check_files(directory, (path for path, _ in downloads))
             raise

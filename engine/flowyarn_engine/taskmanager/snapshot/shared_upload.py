@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from flowyarn.io import filesystems
 from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of
+from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.state.rocks.store import LinkedFiles
 
 
@@ -20,8 +21,7 @@ class SharedUpload:
         directory: The destination directory.
         new: Maps the local name of each file that must be uploaded to its destination name.
         wake: Called on the upload thread when the upload ends.
-        keep: Called on that thread after a successful upload, with the arguments of
-            `LocalState.add` that follow the checkpoint ID.
+        local_state: Receives all files after a successful upload, under `checkpoint_id`.
 
     Attributes:
         ended: Whether the upload has finished. `error` is set if it failed.
@@ -35,7 +35,8 @@ class SharedUpload:
         directory: str,
         new: Mapping[str, str],
         wake: Callable[[], None],
-        keep: Callable[[Mapping[str, str], Mapping[str, int]], None],
+        local_state: LocalState,
+        checkpoint_id: int,
     ) -> None:
         self.ended = False
         self.error: Exception | None = None
@@ -44,7 +45,8 @@ class SharedUpload:
         self._directory = directory
         self._new = new
         self._wake = wake
-        self._keep = keep
+        self._local_state = local_state
+        self._checkpoint_id = checkpoint_id
         self._dropped = False
         threading.Thread(
             target=self._run, args=(files,), name="flowyarn-upload", daemon=True
@@ -70,10 +72,11 @@ class SharedUpload:
             sizes = {name: os.path.getsize(path) for name, path in files.paths.items()}
             self.state_bytes = sum(sizes.values())
             self.reused_bytes = sum(sizes[name] for name in sizes.keys() - self._new.keys())
+            checksums = self._local_state.new_checksums()
             with filesystems.writing(self._directory):
                 target = files_of(self._directory)
-                checksums = copy_files(LocalFiles(), target, paths, stopped=lambda: self._dropped)
-            self._keep(files.paths, checksums)
+                copy_files(LocalFiles(), target, paths, lambda: self._dropped, checksums)
+            self._local_state.add(self._checkpoint_id, files.paths, checksums)
         except Exception as error:  # a storage library may raise any exception
             self.error = error
         if self._dropped or self.error is not None:

@@ -7,7 +7,6 @@ per task. RocksDB's files are uploaded as they are, if the destination takes the
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from functools import partial
 
 from msgspec import Struct
 
@@ -138,8 +137,9 @@ class SnapshotOutput:
         names, directory = destination.take_files(files.names), destination.directory
         if not destination.is_savepoint:
             directory = shared_directory_of(directory)
-        keep = partial(destination.local_state.add, destination.checkpoint_id)
-        return names.files.values(), SharedUpload(files, directory, names.new, self._wake, keep)
+        local_state, checkpoint_id = destination.local_state, destination.checkpoint_id
+        upload = SharedUpload(files, directory, names.new, self._wake, local_state, checkpoint_id)
+        return names.files.values(), upload
 
     def _create_file(self) -> StateFile:
         destination = self._destination

@@ -44,3 +44,11 @@ def test_writer_stops_using_file_after_failure() -> None:
             change()
     assert full.calls == 1
     assert not full.closed
+
+
+def test_writer_keeps_the_order_of_small_and_large_writes() -> None:
+    target, parts = io.BytesIO(), [b"a", b"b" * remote.BUFFER_BYTES, b"c"]
+    file = remote.writer("s3://a/b", target)
+    assert [file.write(part) for part in parts] == list(map(len, parts))
+    file.flush()
+    assert target.getvalue() == b"".join(parts)

@@ -57,6 +57,10 @@ class MapView(Collection[Any]):
     def __contains__(self, value: object) -> bool:
         return value in iter(self)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle and copy as the list that a small map returns."""
+        return list, (), None, iter(self)
+
 
 def column_of(items: Iterable[tuple[Any, Any]], index: int) -> Collection[Any]:
     """Return the keys (index 0) or values (index 1) of map entries, lazily for a `MapView`."""

@@ -15,7 +15,9 @@ import pytest
 from flowyarn.common.time import Time
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.state import ListStateDescriptor, MapStateDescriptor, StateTtlConfig
+from flowyarn.records.values import defensive_copy
 from flowyarn.system.clock import ManualClock
+from flowyarn_engine.state import pickling
 from flowyarn_engine.state.backends import Cursor
 from flowyarn_engine.state.rocks import collections, rows
 from flowyarn_engine.state.rocks.backend import RocksDBStateBackend
@@ -221,6 +223,19 @@ def test_large_map_view_ignores_later_changes(backend: RocksDBStateBackend, has_
         assert len(items) == 20
     assert dict(items) == before
     assert dict(state.items()) == {key: b"new" for key in range(20) if key != 15}
+
+
+@pytest.mark.parametrize("has_ttl", [False, True])
+def test_large_map_view_is_stored_and_emitted_as_a_list(
+    backend: RocksDBStateBackend, has_ttl: bool
+) -> None:
+    backend.key = "k"
+    descriptor = MapStateDescriptor("m", LONG, LONG)
+    state = ttl_map(backend, on_read=False) if has_ttl else backend.get_state(descriptor)
+    state.put_all(dict.fromkeys(range(20), 1))
+    assert type(state.keys()) is not list
+    assert pickling.loads(pickling.dumps(state.keys(), "a record")) == list(range(20))
+    assert defensive_copy(("k", state.values())) == ("k", [1] * 20)
 
 
 def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
     <directory>/chk-<n>/<name>.<crc32>             the copy
                         <name>.<size>-<mtime>.stamp  an empty file, only for RocksDB's files
+    <directory>/corrupt                              an empty file that disables the stamps
 
 All tasks of a job on one TaskManager share the directories, which outlive their slot processes. A
 name is never reused for other content. A file is therefore valid for every checkpoint that refers
@@ -13,8 +14,9 @@ task reads the file from the checkpoint.
 
 Verifying all checksums would make the time of a recovery grow with the state. A copy is therefore
 accepted unread if its stamp shows that it is unmodified. The disk may still have corrupted it, but
-RocksDB verifies each block that it reads, so the task would fail. A stamp is valid only once, so
-the following restart finds the damage.
+RocksDB verifies each block that it reads, so the task would fail. The task then disables the
+stamps, because every checkpoint renews them. A stamp is also valid only once, in case the damage
+crashes the process. The following restart therefore finds the damage.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from flowyarn_engine.checkpoint.store import CHECKPOINT
 logger = logging.getLogger(__name__)
 
 _READ_BYTES: Final = 1 << 20
+_CORRUPT: Final = "corrupt"
 
 
 class LocalState:
@@ -121,13 +124,21 @@ class LocalState:
         finally:
             discard()
 
+    def disable_stamps(self) -> None:
+        """Verify the checksum of every copy from now on, because RocksDB has found corruption."""
+        for directory in self._directories:
+            with suppress(OSError):
+                (directory / _CORRUPT).touch()
+
     def find(self, names: Iterable[str]) -> dict[str, str]:
         """Return the paths of the intact copies by name, and delete the damaged copies."""
         copies, paths = self._copies(), {}
+        uses_stamps = not any(os.path.exists(parent / _CORRUPT) for parent in self._directories)
         for name in copies.keys() & names:
             path = copies[name]
             with suppress(OSError):
-                if self._remove(_stamp(path)) or _suffix(_crc32(path)) == path.suffix:
+                is_unmodified = uses_stamps and self._remove(_stamp(path))
+                if is_unmodified or _suffix(_crc32(path)) == path.suffix:
                     paths[name] = str(path)
             if name not in paths:
                 logger.warning("The local copy %s is damaged; reading the checkpoint instead", path)
@@ -151,7 +162,8 @@ class LocalState:
                 shutil.rmtree(directory, ignore_errors=True)
 
     def _checkpoint_directories(self) -> list[Path]:
-        return [path for directory in self._directories for path in _entries(directory)]
+        paths = (path for directory in self._directories for path in _entries(directory))
+        return [path for path in paths if path.name != _CORRUPT]
 
     def _copies(self) -> dict[str, Path]:
         paths = (path for parent in self._checkpoint_directories() for path in _entries(parent))

@@ -32,6 +32,7 @@ from flowyarn_engine.network.elements import Barrier
 from flowyarn_engine.operators.non_retryable import flag_programming_errors
 from flowyarn_engine.operators.operator import CheckpointRequest
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.state.corruption import is_corruption
 from flowyarn_engine.state.snapshot import Piece
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.snapshot.snapshot_output import Destination
@@ -270,6 +271,8 @@ class TaskCheckpoints:
         """Decline the checkpoint with the given error. The task keeps running."""
         self._drop()
         task = self._task
+        if is_corruption(error):
+            task.local_state.disable_stamps()
         operator = task.chain.clear_failure()
         reason = failure_of(error, task=task.info.name_with_subtasks, operator=operator)
         declined = pb.CheckpointDeclined(

@@ -26,6 +26,7 @@ from flowyarn_engine.network.elements import Barrier
 from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.operators.operator import TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.state.corruption import is_corruption
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.snapshot.state_reader import stored_files
 from flowyarn_engine.taskmanager.snapshot.task_checkpoints import TaskCheckpoints
@@ -526,6 +527,8 @@ class TaskLoop:
             self._cancel(entry, failure)
             return
         logger.warning("%s failed", name, exc_info=error)
+        if entry.task is not None and is_corruption(error):
+            entry.task.local_state.disable_stamps()
         if self._capture_failed_call(entry, error) and not failure.hint:
             job = entry.info.job_id[:SHOWN_ID_DIGITS]
             failure.hint = f"run `flow debug {job}` to replay the failed call in pdb"

@@ -57,6 +57,17 @@ def test_silent_corruption_is_found_by_second_restore(local: LocalState, tmp_pat
     assert "a.sst" not in contents(local)
 
 
+def test_reported_corruption_is_found_despite_later_checkpoints(
+    local: LocalState, tmp_path: Path
+) -> None:
+    [path] = tmp_path.glob("local/chk-1/a.sst.????????")
+    path.write_bytes(b"rowS")
+    local.disable_stamps()
+    local.add(3, {"a.sst": str(path)})
+    local.remove_before(2)
+    assert contents(local) == {"b.state": b"two parts"}
+
+
 def test_failed_write_leaves_no_copy(local: LocalState, tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="storage"), local.writing(3, "c.state") as write:
         write(b"part")

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from flowyarn.common import Types
 from flowyarn.datastream import CheckpointListener, MapFunction
 from flowyarn.datastream.operator_specs import (
@@ -21,6 +23,7 @@ from flowyarn.io.source_reader import PositionedSplit
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.clock import Clock, ManualClock, SystemClock
+from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskSnapshot
 from flowyarn_engine.network.connect import DataPlane
 from flowyarn_engine.network.elements import EndOfInput
@@ -123,6 +126,20 @@ def test_cancelling_running_task_closes_its_functions() -> None:
     harness.loop.run()
     assert harness.states == ["INITIALIZING", "RUNNING", "CANCELED"]
     assert ClosingMap.closed == ["closed"]
+
+
+class ReadsCorruptState(ClosingMap):
+    def open(self, runtime_context: Any) -> None:
+        raise ValueError("no state") from Exception("Corruption: block checksum mismatch")
+
+
+def test_corrupt_state_disables_the_stamps_of_local_copies(monkeypatch: pytest.MonkeyPatch) -> None:
+    harness = Harness(MapSpec(function=ReadsCorruptState()))
+    monkeypatch.setattr(LocalState, "disable_stamps", lambda _: harness.states.append("disabled"))
+    harness.on_state = {"FAILED": harness.shut_down}
+    harness.deploy()
+    harness.loop.run()
+    assert harness.states == ["INITIALIZING", "disabled", "FAILED"]
 
 
 class Waits(ClosingMap):

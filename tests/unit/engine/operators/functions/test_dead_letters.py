@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,6 +20,7 @@ from flowyarn.datastream.operator_specs import (
     ProcessSpec,
 )
 from flowyarn.testing import OperatorHarness
+from flowyarn_engine.state.rocks.store import RocksStore
 
 
 def checked(value: int) -> int:
@@ -81,3 +84,22 @@ def test_failing_records_are_dead_lettered_and_others_are_emitted(
         assert len(harness.dead_letter) == 2
         (operator,) = harness.chain.operators.values()
         assert operator.failed_at_ms == (1006 if timed else None)  # type: ignore[attr-defined]
+
+
+def read_corrupt_database(directory: str) -> Any:
+    with closing(RocksStore({}, directory)) as store:
+        store.ingest((b"%05d" % number, bytes(100)) for number in range(10_000))
+        [table] = store.directory.rglob("*.sst")
+        with table.open("r+b") as file:
+            file.seek(table.stat().st_size // 3)  # the first block is already cached
+            file.write(b"damaged")
+        return len(list(store.rows(b"0")))
+
+
+def test_corrupt_state_fails_the_task_instead_of_dead_lettering(tmp_path: Path) -> None:
+    spec, options = MapSpec(function=read_corrupt_database), {"task.dead-letter.max-records": "10"}
+    with (
+        pytest.raises(Exception, match="Corruption"),
+        OperatorHarness(spec, configuration=options) as harness,
+    ):
+        harness.process_element(str(tmp_path))

@@ -7,12 +7,20 @@ time-to-live (TTL) settings apply exactly as they do for the function.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from flowyarn.datastream.state import AggregatingState, ListState, MapState, ReducingState
 from flowyarn_engine.state.backends import KeyedStateBackend
+
+#: The stored size of the largest list or map that is loaded. A captured call could not hold more.
+_LOADED_BYTES_MAX: Final = 1 << 20
+
+
+class _Omitted:
+    def __repr__(self) -> str:
+        return "<too large to capture>"
 
 
 class KeyState(Struct, frozen=True):
@@ -32,13 +40,20 @@ class KeyState(Struct, frozen=True):
 
 
 def state_of_key(backend: KeyedStateBackend) -> list[KeyState]:
-    """Return the non-empty states of the backend's current key."""
+    """Return the non-empty states of the backend's current key.
+
+    A list or map that is too large to load contains only a placeholder.
+    """
     key_states = []
     for (name, _, cursor), (state, _) in backend._states.items():
-        value = _read(state)
+        table = backend._tables[name]
+        is_collection = isinstance(state, ListState | MapState)
+        if is_collection and table.exceeds_on_disk(state._cursor.key, _LOADED_BYTES_MAX):
+            value: Any = {"": _Omitted()} if isinstance(state, MapState) else [_Omitted()]
+        else:
+            value = _read(state)
         if value is not None:
-            content = backend._tables[name].kind
-            key_states.append(KeyState(name, content, value, cursor != id(None)))
+            key_states.append(KeyState(name, table.kind, value, cursor != id(None)))
     return key_states
 
 

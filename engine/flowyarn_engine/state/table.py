@@ -197,6 +197,10 @@ class StateTable(ABC):
         """Return whether all values are known to be plain. A table on disk must be empty."""
         return next(iter(self.key_chunks(1)), None) is None
 
+    def exceeds_on_disk(self, key: Any, bytes_max: int) -> bool:
+        """Return whether a key's list or map has more than `bytes_max` outside of memory."""
+        return False
+
     def abort_snapshot(self) -> None:  # noqa: B027
         """Discard the unwritten part of the snapshot in progress."""
 

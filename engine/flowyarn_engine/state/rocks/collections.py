@@ -18,7 +18,7 @@ import io
 import pickle
 import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import accumulate, chain
 from typing import Any, Final
 
 from flowyarn.datastream.state import MapState
@@ -257,6 +257,10 @@ class RocksCollections(RocksRows):
 
     def drop_entries(self, key: Any) -> None:
         self._store.delete_prefix(self._uncached_prefix(key))
+
+    def exceeds_on_disk(self, key: Any, bytes_max: int) -> bool:
+        sizes = (len(data) for _, data in self._store.rows(self._row_key(key)))
+        return any(total > bytes_max for total in accumulate(sizes))
 
     def parts(self, key: Any) -> Iterator[tuple[Any, Any]]:
         """Iterate over the RocksDB rows of a key's list or map in order, ignoring the cache.

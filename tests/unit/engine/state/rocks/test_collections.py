@@ -19,6 +19,7 @@ from flowyarn.records.values import defensive_copy
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.backends import Cursor
+from flowyarn_engine.state.key_state import state_of_key
 from flowyarn_engine.state.rocks import collections, rows
 from flowyarn_engine.state.rocks.backend import RocksDBStateBackend
 
@@ -236,6 +237,22 @@ def test_large_map_view_is_stored_and_emitted_as_a_list(
     assert type(state.keys()) is not list
     assert pickling.loads(pickling.dumps(state.keys(), "a record")) == list(range(20))
     assert defensive_copy(("k", state.values())) == ("k", [1] * 20)
+
+
+@pytest.mark.parametrize("has_ttl", [False, True])
+def test_state_of_key_omits_huge_collections(backend: RocksDBStateBackend, has_ttl: bool) -> None:
+    descriptor = MapStateDescriptor("m", LONG, Types.PICKLED_BYTE_ARRAY())
+    entries = ttl_map(backend, on_read=False) if has_ttl else backend.get_state(descriptor)
+    elements = backend.get_state(ListStateDescriptor("l", Types.PICKLED_BYTE_ARRAY()))
+    for key, size in (("small", 1), ("huge", 200_000)):
+        backend.key = key
+        for number in range(10):
+            entries.put(number, bytes(size))
+            elements.add(bytes(size))
+    backend.snapshot()  # writes the cached entries to disk
+    assert ["too large" in repr(state.value) for state in state_of_key(backend)] == [True, True]
+    backend.key = "small"
+    assert [len(state.value) for state in state_of_key(backend)] == [10, 10]
 
 
 def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from flowyarn.datastream.state import AggregatingState, ListState, MapState, ReducingState
 from flowyarn_engine.state.backends import KeyedStateBackend
+from flowyarn_engine.state.table import StateTable
 
 #: The stored size of the largest list or map that is loaded. A captured call could not hold more.
 _LOADED_BYTES_MAX: Final = 1 << 20
@@ -47,14 +48,17 @@ def state_of_key(backend: KeyedStateBackend) -> list[KeyState]:
     key_states = []
     for (name, _, cursor), (state, _) in backend._states.items():
         table = backend._tables[name]
-        is_collection = isinstance(state, ListState | MapState)
-        if is_collection and table.exceeds_on_disk(state._cursor.key, _LOADED_BYTES_MAX):
+        if isinstance(state, ListState | MapState) and _is_huge(state, table):
             value: Any = {"": _Omitted()} if isinstance(state, MapState) else [_Omitted()]
         else:
             value = _read(state)
         if value is not None:
             key_states.append(KeyState(name, table.kind, value, cursor != id(None)))
     return key_states
+
+
+def _is_huge(collection: Any, table: StateTable) -> bool:
+    return table.exceeds_on_disk(collection._cursor.key, _LOADED_BYTES_MAX)
 
 
 def _read(state: Any) -> Any:

@@ -45,6 +45,7 @@ SUITES = {
     "regression": Suite("regression", "CPU time of DataStream jobs relative to --baseline", 5),
     "models": Suite("models", "CPU time and latency of models, relative to their libraries"),
     "scale": Suite("scale", "CPU time of the JobManager with up to 10,000 subtasks", 1),
+    "parallelism": Suite("parallelism", "CPU usage of one slot at a parallelism of up to 512"),
     "mirror": Suite("mirror", "CPU time of reading an Iceberg table after 1,440 commits", 21),
     "time-limits": Suite("time_limits", "Recovery times and other durations that tests record", 1),
 }

@@ -27,7 +27,7 @@ def run(options: Options) -> Iterator[Series]:
     job_names = [*datastream.JOBS, *jobs.JOBS]
     names = options.cases([*job_names, *QUERIES], quick=[*job_names, "q5"])
     scale = 0.02 if options.quick else 1
-    packages = _install(options.baseline)
+    packages = install_commit(options.baseline)
     for name in names:
         if job := datastream.JOBS.get(name):
             title, program, path = job.title, datastream.PROGRAM, job.input(job.millions * scale)
@@ -50,7 +50,7 @@ def run(options: Options) -> Iterator[Series]:
         yield from pair
 
 
-def _install(commit: str) -> Path:
+def install_commit(commit: str) -> Path:
     """Build a commit once, and return the directory to put on PYTHONPATH."""
     packages = _CACHE / f"{commit}-{sys.implementation.cache_tag}"
     if not packages.exists():

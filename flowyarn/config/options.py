@@ -141,7 +141,8 @@ BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     description="Maximum time for which records are buffered to form larger batches, which saves "
     "CPU time. Under light load, records wait this long only in unbounded sources, and downstream "
     "tasks forward them within a few milliseconds. Under heavy load, each task can buffer its "
-    "output for this long. An idle job processes a new record immediately. 0 disables buffering.",
+    "output for this long. An idle job processes a new record immediately. 0 disables buffering. "
+    "If this option is not set, an exchange with more than 64 consumers buffers for up to 500 ms.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
     "sink.commit-interval", _DURATION, _min(1),

@@ -68,7 +68,7 @@ class CollectingOutput:
         emitted: The records, watermarks and status changes, in order.
     """
 
-    by_pace = False
+    by_pace = awaits_idle = False
 
     def __init__(self, room: Callable[[], bool] | None = None) -> None:
         self.emitted: list[Emitted] = []
@@ -150,6 +150,9 @@ class CollectingOutput:
         Args:
             until_ms: Ignored.
         """
+
+    def pass_on(self) -> None:
+        """Do nothing, because this output does not buffer."""
 
     def next_flush_ms(self) -> float | None:
         """Return None, because this output does not buffer."""

@@ -208,7 +208,8 @@ WALL_CLOCK_USERS = {
         flowyarn/tools/debug/ operators/functions/batch_function.py operators/sinks/simple.py
         operators/functions/timer_service.py operators/windows/ taskmanager/task/task_loop.py""",
     "state TTL": "flowyarn_engine/state/",
-    "a time of day": "operators/pacing.py table/runtime/operators/lookup_cache.py",
+    "a time of day": """network/result_partition.py operators/pacing.py
+        table/runtime/operators/lookup_cache.py""",
     "times that other processes or systems write or read": """connectors/cdc/debezium.py
         connectors/cdc/postgres/replication.py connectors/delta/ connectors/hive/
         connectors/iceberg/ flowyarn/cli/ flowyarn/deployment/ flowyarn/state/

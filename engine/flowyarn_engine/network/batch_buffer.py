@@ -79,27 +79,26 @@ class BatchBuffer:
     def __bool__(self) -> bool:
         return bool(self._batches) or self._trailing_watermark is not None
 
-    def add(self, batch: RecordBatch, rows_max: int) -> bool:
+    def add(self, batch: RecordBatch, rows_max: float, size: int = 0) -> bool:
         """Append a batch, and return whether the buffer is now full and should be sent.
 
-        The buffer also counts as full if another row batch of the same length would not fit.
+        The buffer also counts as full if another row batch of the same length would not fit. Of
+        several watermarks without a record in between, only the last one is retained.
 
         Args:
             rows_max: The record count at which the buffer is full, for both row and columnar
                 batches.
+            size: The `approximate_bytes` of the batch, or 0 if they are not known.
         """
-        if self._trailing_watermark is not None:
-            watermarks = ((0, self._trailing_watermark), *batch.watermarks)
-            batch = batch.with_watermarks(watermarks)
-            self._trailing_watermark = None
-        if batch.watermarks and batch.watermarks[-1][0] >= len(batch):
-            self._trailing_watermark = batch.watermarks[-1][1]
-            inner = tuple(watermark for watermark in batch.watermarks if watermark[0] < len(batch))
-            batch = batch.with_watermarks(inner)
-        self._batches.append(batch)
-        size = approximate_bytes(batch)
-        self._sizes.append(size)
         count = len(batch)
+        if batch.watermarks or self._trailing_watermark is not None:
+            by_offset = {} if self._trailing_watermark is None else {0: self._trailing_watermark}
+            by_offset.update(batch.watermarks)
+            self._trailing_watermark = by_offset.pop(count, None)
+            batch = batch.with_watermarks(tuple(by_offset.items()))
+        self._batches.append(batch)
+        size = size or approximate_bytes(batch)
+        self._sizes.append(size)
         rows = self.rows = self.rows + count
         self.bytes += size
         if rows >= rows_max or self.bytes >= BYTES_FULL:
@@ -149,6 +148,8 @@ def can_merge(first: RecordBatch, second: RecordBatch) -> bool:
         return False
     if first.has_rows:
         return True
-    if first.has_changelog or second.has_changelog:
-        return bool(first.changelog().schema.equals(second.changelog().schema))
-    return bool(first.columns().schema.equals(second.columns().schema))
+    schemas = [arrow_data(first).schema, arrow_data(second).schema]
+    if first.has_changelog != second.has_changelog:
+        changelog = schemas[second.has_changelog]
+        schemas[second.has_changelog] = changelog.remove(len(changelog) - 1)
+    return bool(schemas[0].equals(schemas[1]))

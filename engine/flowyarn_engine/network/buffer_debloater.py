@@ -16,10 +16,12 @@ from typing import Final
 #: The target time, in seconds, for a task to consume all its in-flight records.
 DEBLOAT_TARGET_S: Final = 0.2
 
-#: Each input channel may hold at least this many seconds' worth of records, however many channels
-#: share `DEBLOAT_TARGET_S`. This is long enough for a producer to learn of free space and send more
-#: before the task runs out of work.
-SHARE_S_MIN: Final = 0.005
+#: With many channels, the target grows until each channel may hold this many seconds' worth of
+#: records. Otherwise, frames would be so small that their fixed cost dominates.
+SHARE_S_MIN: Final = 0.004
+
+#: The limit of that growth, which bounds the delay of a barrier at any parallelism.
+DEBLOAT_TARGET_S_MAX: Final = 0.8
 
 #: The largest record limit that a network frame can report to a producer. It means "no limit".
 ROWS_MAX: Final = 1 << 31
@@ -35,25 +37,23 @@ class BufferDebloater:
     Attributes:
         rows: The number of records that each channel may hold. If `bounded` is true, it is 1 until
             the first measurement.
+        batch_rows: The number of records per batch, which is half the channel's limit. One batch
+            can then arrive while the task consumes another. It is a fraction if the task is too
+            slow for a record in every channel, so that producers use only some channels at a time.
+            It is 0 until the first measurement.
         bounded: The constructor argument.
     """
 
-    __slots__ = ("_rows", "_seconds", "_share_s", "bounded", "rows")
+    __slots__ = ("_rows", "_seconds", "_share_s", "batch_rows", "bounded", "rows")
 
     def __init__(self, channels: int, bounded: bool = True) -> None:
         self.bounded = bounded
         self.rows = 1 if bounded else ROWS_MAX
-        self._share_s = max(DEBLOAT_TARGET_S / max(channels, 1), SHARE_S_MIN)
+        self.batch_rows: float = self.rows // 2
+        target_s = min(max(DEBLOAT_TARGET_S, channels * SHARE_S_MIN), DEBLOAT_TARGET_S_MAX)
+        self._share_s = target_s / max(channels, 1)
         self._rows = 0.0
         self._seconds = 0.0
-
-    @property
-    def batch_rows(self) -> int:
-        """The maximum number of records per batch, which is half the channel's limit.
-
-        One batch can then arrive while the task consumes another.
-        """
-        return self.rows // 2 or 1
 
     def record_processed(self, rows: int, seconds: float) -> None:
         """Record that the task spent `seconds` processing `rows` records, which may be 0."""
@@ -67,3 +67,4 @@ class BufferDebloater:
         if self._seconds > 0:
             rows_held = self._share_s * self._rows / self._seconds
             self.rows = round(min(max(rows_held, 1), ROWS_MAX))
+            self.batch_rows = self.rows // 2 or min(rows_held / 2, 1)

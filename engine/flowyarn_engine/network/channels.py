@@ -32,14 +32,16 @@ class Outgoing:
         payload: Caches the encoded form, so that the element is encoded once for all channels.
         more: Whether another element or a `flush` follows soon, so that sending may be deferred
             until then.
+        size: The `approximate_bytes` of a batch, or 0 if they are not known.
     """
 
-    __slots__ = ("element", "more", "payload", "shared")
+    __slots__ = ("element", "more", "payload", "shared", "size")
 
-    def __init__(self, element: Element, shared: bool, more: bool = False) -> None:
+    def __init__(self, element: Element, shared: bool, more: bool = False, size: int = 0) -> None:
         self.element = element
         self.shared = shared
         self.more = more
+        self.size = size
         self.payload: Any = None
 
 
@@ -58,7 +60,7 @@ class Sink(Protocol):
     bytes_out: int
 
     @property
-    def batch_rows(self) -> int:
+    def batch_rows(self) -> float:
         """The maximum number of records per batch, based on the consumer's throughput."""
         ...
 
@@ -115,10 +117,10 @@ class OutputChannel:
         self.error: FlowyarnError | None = None
 
     @property
-    def batch_rows(self) -> int:
-        """The batch size that the consumer requests, or 1 if no consumer is attached."""
+    def batch_rows(self) -> float:
+        """The batch size that the consumer requests, or 0 if no consumer is attached."""
         sink = self._sink
-        return 1 if sink is None else sink.batch_rows
+        return 0 if sink is None else sink.batch_rows
 
     def send(self, outgoing: Outgoing) -> None:
         """Send an element, or buffer it until a consumer is attached."""
@@ -263,7 +265,7 @@ class LocalChannel:
         self.bytes_in = 0
 
     @property
-    def batch_rows(self) -> int:
+    def batch_rows(self) -> float:
         """The maximum number of records per batch."""
         return self._pace.batch_rows
 
@@ -273,7 +275,7 @@ class LocalChannel:
         if isinstance(element, RecordBatch):
             if outgoing.shared:
                 element.private = False
-            size = approximate_bytes(element)
+            size = outgoing.size or approximate_bytes(element)
             records = len(element)
             rows = records if element.has_rows else 0
         with self._lock:

@@ -25,6 +25,7 @@ from __future__ import annotations
 import pickle
 import struct
 from array import array
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.types import Row, packed
@@ -51,7 +52,7 @@ if TYPE_CHECKING:
 
 #: The header of a frame: version, kind, flags, channel, length of the payload, number of records.
 HEADER: Final = struct.Struct("<BBHIII")
-VERSION: Final = 1
+VERSION: Final = 2
 
 #: The maximum payload size. A single record may be this large.
 PAYLOAD_BYTES_MAX: Final = 1 << 30
@@ -59,6 +60,9 @@ PAYLOAD_BYTES_MAX: Final = 1 << 30
 #: The target frame size. A batch larger than 1.5 times this size is split, because longer frames do
 #: not reduce the cost per byte and keep the receiver waiting.
 FRAME_BYTES: Final = 1 << 20
+
+#: A batch with at most this estimated size needs no closer look, even if the estimate is rough.
+_SMALL_BYTES: Final = FRAME_BYTES // 16
 
 #: The maximum number of out-of-band pickle buffers per batch. If a batch has more, the buffers are
 #: small, and it is cheaper to include them in the pickle itself.
@@ -152,13 +156,16 @@ class Encoder:
         self._stream: DictionaryWriter | None = None
         self._index: object = None
 
-    def encode(self, element: Element, cache: list[Frame] | None = None) -> list[Frame]:
+    def encode(
+        self, element: Element, cache: list[Frame] | None = None, size: int = 0
+    ) -> list[Frame]:
         """Encode an element into frames.
 
         Args:
             element: The element to send.
             cache: The frames that another channel's encoder produced for the same batch. An empty
                 list is filled with this encoder's frames.
+            size: The `approximate_bytes` of a batch, or 0 if they are not known.
 
         Raises:
             SerializationError: If a record cannot be pickled or is too large.
@@ -180,7 +187,7 @@ class Encoder:
         if cache:
             return frames + cache
         encode = encode_columns if columnar else encode_rows
-        batch_frames = [encode(piece) for piece in split_batch(element)]
+        batch_frames = [encode(piece) for piece in split_batch(element, size)]
         if cache is not None:
             cache.extend(batch_frames)
         return frames + batch_frames
@@ -206,8 +213,10 @@ class Encoder:
         return [frame(TYPE, dumps(batch.type_info, "a record type"))]
 
 
-def split_batch(batch: RecordBatch) -> list[RecordBatch]:
-    """Split a batch into slices that are close to the target frame size."""
+def split_batch(batch: RecordBatch, size: int = 0) -> list[RecordBatch]:
+    """Split a batch of about `size` bytes (0 if unknown) into slices near the target frame size."""
+    if 0 < size <= _SMALL_BYTES and len(batch) <= ROWS_FULL:
+        return [batch]
     if not batch.has_rows and 2 * arrow_data(batch).get_total_buffer_size() <= 3 * FRAME_BYTES:
         # Skip the size estimate: the total size of the Arrow buffers is a cheap upper bound, and it
         # already shows that the batch fits into one frame.
@@ -364,6 +373,13 @@ class _Index:
     """
 
 
+@lru_cache(maxsize=256)
+def _record_type(pickled: bytes) -> TypeInformation | None:
+    """Return the same object to all channels, because comparing equal types is slow."""
+    record_type: TypeInformation | None = loads(pickled)
+    return record_type
+
+
 class Decoder:
     """Decodes the frames of one channel, in order."""
 
@@ -393,7 +409,7 @@ class Decoder:
             self._schema = pa.ipc.read_schema(pa.py_buffer(payload))
             return None
         if kind == TYPE:
-            self._type = loads(payload)
+            self._type = _record_type(bytes(payload))
             return None
         if kind == INDEX:
             self._index = _Index()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 import random
 import threading
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
@@ -31,12 +32,15 @@ from flowyarn_engine.network.partitioner import create_partitioner
 from flowyarn_engine.network.producers import ChannelKey, InputChannel, Producers
 from flowyarn_engine.network.result_partition import ChannelResultPartition
 from flowyarn_engine.network.transport import Transport
+from flowyarn_engine.network.width import flush_period_ms
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import SECRET_BYTES_MIN
 from flowyarn_engine.rpc.certificates import Certificates
 
 #: The maximum flow-control credit, in bytes, that a consumer can grant in one frame.
 CREDIT_BYTES_MAX: Final = 1 << 31
+
+_DEFAULT_TIMEOUT_MS: Final = Configuration().get(options.BUFFER_TIMEOUT).to_millis()
 
 
 class Registry:
@@ -103,6 +107,7 @@ class DataPlane:
         configuration = Configuration(dict(start.job.configuration))
         self._credit_bytes = min(configuration.get(options.CHANNEL_CREDIT), CREDIT_BYTES_MAX)
         self._debloat_enabled = configuration.get(options.BUFFER_DEBLOAT)
+        self._has_default_timeout = not configuration.contains(options.BUFFER_TIMEOUT)
         self._on_error = on_error
         self._clock = clock or SystemClock()
         self._registry = Registry()
@@ -140,9 +145,10 @@ class DataPlane:
 
     def join(self, inputs: Sequence[InputChannel]) -> ChannelInputGate:
         """Create an input gate for `inputs` and request its channels."""
-        result = ChannelInputGate(
-            [input_channel.input_index for input_channel in inputs], self._debloat_enabled
-        )
+        input_index = [input_channel.input_index for input_channel in inputs]
+        width = max(Counter(input_index).values(), default=0)
+        period_ms = self._period_ms(width, _DEFAULT_TIMEOUT_MS)
+        result = ChannelInputGate(input_index, self._debloat_enabled, period_ms)
         credit_bytes = channel_bytes(len(inputs), self._credit_bytes)
         channels: list[LocalChannel | RemoteChannel] = []
         for index, descriptor in enumerate(inputs):
@@ -196,6 +202,7 @@ class DataPlane:
                 descriptor.num_channels,
                 buffer_timeout_ms=edge.buffer_timeout_ms,
                 by_pace=self._debloat_enabled,
+                period_ms=self._period_ms(descriptor.num_channels, edge.buffer_timeout_ms),
                 combine=None if spec.combiner is None else spec.combiner(is_parallel),
                 clock=self._clock,
             )
@@ -211,6 +218,11 @@ class DataPlane:
         if not self._start.in_process or self.io.started:
             self.io.call_soon(self._transport.close)
         self.io.close()
+
+    def _period_ms(self, channels: int, timeout_ms: int) -> int:
+        """Return the flush period of an exchange. A timeout that the user has set is a limit."""
+        is_default = self._has_default_timeout and timeout_ms == _DEFAULT_TIMEOUT_MS
+        return flush_period_ms(channels, timeout_ms) if is_default else 0
 
     def _requested(self, key: ChannelKey, sink: RemoteSink) -> None:
         """Handle a channel request from a consumer in another slot (I/O loop)."""

@@ -30,7 +30,7 @@ from flowyarn_engine.network import codec
 from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import Outgoing, ignore
 from flowyarn_engine.network.codec import Decoder, Encoder, Frame
-from flowyarn_engine.network.credit import INITIAL_BYTES, ReceiveCredit, SendCredit
+from flowyarn_engine.network.credit import CONTROL_BYTES, ReceiveCredit, SendCredit
 from flowyarn_engine.network.elements import Element
 from flowyarn_engine.network.endpoints import Endpoints, silence
 from flowyarn_engine.network.io_loop import IoLoop
@@ -50,10 +50,14 @@ _READS_MAX: Final = 16
 #: One write sends at most this many buffers; the system's limit is 1024.
 _BUFFERS_MAX: Final = 256
 
+#: A frame up to this size is copied into one buffer, which is cheaper than handling its parts.
+_COPIED_BYTES_MAX: Final = 4096
+
+_HEADER_BYTES: Final = codec.HEADER.size
 _REQUEST = struct.Struct("<III")  # the payload of REQUEST: a ChannelKey
 # The payload of a GRANT frame: the number of records per batch that the consumer wants. The amount
-# of credit, in bytes, is in the frame header.
-_GRANT = struct.Struct("<I")
+# of credit, in bytes, is in the frame header. The flag SET selects the credit for control frames.
+_GRANT = struct.Struct("<d")
 # The payload of a BLOCK frame, which replaces a COLUMNS frame whose data is in shared memory. The
 # fields are the flags of the COLUMNS frame, the number of the memory block and the data length.
 _BLOCK = struct.Struct("<HHI")
@@ -87,16 +91,14 @@ class RemoteChannel:
         self._on_element = on_element
         self._credit_bytes = credit_bytes
         self._pace = pace
-        #: The number of bytes that may be in flight to this channel.
-        self._window = INITIAL_BYTES
-        self._credit = ReceiveCredit()
+        self._credit, self._control_credit = ReceiveCredit(), ReceiveCredit(CONTROL_BYTES)
         self._decoder = Decoder()
         self._queue: deque[tuple[int, int, int, Any]] = deque()
         self.bytes_in = 0
 
     def arrived(self, kind: int, flags: int, count: int, payload: Any) -> None:
         """Queue a frame (I/O loop)."""
-        self._credit.received(codec.HEADER.size + len(payload))
+        (self._credit if count else self._control_credit).received(_HEADER_BYTES + len(payload))
         self._queue.append((kind, flags, count, payload))
         if kind == codec.END:
             self.ended = True
@@ -111,24 +113,24 @@ class RemoteChannel:
         """Decode the next frame and return its credit to the producer (task thread)."""
         kind, flags, count, payload = self._queue.popleft()
         element = self._decoder.decode(kind, flags, count, payload)
-        size = codec.HEADER.size + len(payload)
+        size = _HEADER_BYTES + len(payload)
         self.bytes_in += size
-        # Convert the buffer debloater's record limit into a credit window in bytes. The last
-        # allowed record counts as only one byte, because a producer may send a frame as long as it
-        # has any credit.
         if count:
+            # Convert the buffer debloater's record limit into a credit window in bytes. The last
+            # allowed record counts as only one byte, because a producer may send a frame as long as
+            # it has any credit.
             ahead = (self._pace.rows - 1) * size // count
-            self._window = min(ahead + 1, self._credit_bytes)
-        amount = self._credit.consumed(size, self._window)
+            amount = self._credit.consumed(size, min(ahead + 1, self._credit_bytes))
+        else:
+            amount = self._control_credit.consumed(size, CONTROL_BYTES)
         if amount and not self.ended and self.connection is not None:
-            self.connection.grant(self.number, amount, self._pace.batch_rows)
+            self.connection.grant(self.number, amount, self._pace.batch_rows, not count)
         return element
 
     def begin(self) -> None:
         """Grant the full credit up front if buffer debloating is disabled."""
         if not self._pace.bounded and self.connection is not None:
-            self._window = self._credit_bytes
-            amount = self._credit.consumed(0, self._window)
+            amount = self._credit.consumed(0, self._credit_bytes)
             self.connection.grant(self.number, amount, self._pace.batch_rows)
 
     def release(self) -> None:
@@ -146,7 +148,7 @@ class RemoteSink:
         self.number = number
         self.credit: SendCredit[Frame] = SendCredit()
         self.bytes_out = 0
-        self.batch_rows = 1
+        self.batch_rows = 0.0
         self._connection = connection
         self._encoder = Encoder()
 
@@ -155,8 +157,9 @@ class RemoteSink:
         cache = None
         if outgoing.shared:
             cache = outgoing.payload = outgoing.payload or []
-        frames = self._encoder.encode(outgoing.element, cache)
-        self.bytes_out += sum([codec.HEADER.size + frame.length for frame in frames])
+        frames = self._encoder.encode(outgoing.element, cache, outgoing.size)
+        for frame in frames:
+            self.bytes_out += _HEADER_BYTES + frame.length
         return self._connection.send(self, frames, outgoing.more)
 
     def flush(self) -> None:
@@ -247,12 +250,13 @@ class Connection:
         if self._channels.pop(channel.number, None) is not None:
             self._write_frame(codec.frame(codec.RELEASE), channel.number)
 
-    def grant(self, number: int, amount: int, batch_rows: int) -> None:
+    def grant(self, number: int, amount: int, batch_rows: float, is_control: bool = False) -> None:
         """Grant the producer of channel `number` credit for `amount` more bytes. Thread-safe.
 
         The grant also asks the producer to send batches of `batch_rows` records.
         """
-        self._write_frame(codec.frame(codec.GRANT, _GRANT.pack(batch_rows), count=amount), number)
+        payload, flags = _GRANT.pack(batch_rows), codec.SET * is_control
+        self._write_frame(codec.frame(codec.GRANT, payload, flags=flags, count=amount), number)
 
     def send(self, sink: RemoteSink, frames: list[Frame], more: bool) -> bool:
         """Write a sink's frames as its credit allows, and return whether it can accept more.
@@ -267,7 +271,7 @@ class Connection:
             if not self._open:
                 return False  # the producer waits until `lost` fails it
             for frame in frames:
-                if sink.credit.offer(frame, codec.HEADER.size + frame.length):
+                if sink.credit.offer(frame, _HEADER_BYTES + frame.length, not frame.records):
                     self._enqueue(frame, sink.number)
             takes_more = sink.credit.open
             if not (more and takes_more):
@@ -301,8 +305,11 @@ class Connection:
     def _enqueue(self, frame: Frame, number: int) -> None:
         if frame.kind == codec.COLUMNS and frame.length >= PAYLOAD_BYTES_MIN:
             frame = self._via_shared_memory(frame)
-        self._outbox.append(codec.header(frame, number))
-        self._outbox.extend([part for part in frame.parts if len(part)])
+        if frame.length <= _COPIED_BYTES_MAX:
+            self._outbox.append(b"".join((codec.header(frame, number), *frame.parts)))
+        else:
+            self._outbox.append(codec.header(frame, number))
+            self._outbox.extend([part for part in frame.parts if len(part)])
         if frame.kind == codec.END:
             self._sinks.pop(number, None)
 
@@ -414,9 +421,11 @@ class Connection:
         self._sinks.clear()
 
     def _readable(self) -> None:
-        self._staging[: self._staged] = self._rest
+        if self._staged:
+            self._staging[: self._staged] = self._rest
         self._read()
-        self._rest = bytes(self._staging[: self._staged])
+        if self._staged:
+            self._rest = bytes(self._staging[: self._staged])
 
     def _read(self) -> None:
         try:
@@ -489,7 +498,8 @@ class Connection:
                 self._payload[: self._filled] = staging[at:end]
                 at = end
         self._staged = end - at
-        staging[: self._staged] = bytes(staging[at:end])
+        if self._staged:
+            staging[: self._staged] = bytes(staging[at:end])
 
     def _dispatch(self, kind: int, flags: int, number: int, count: int, payload: Any) -> None:
         if kind <= codec.END:
@@ -503,7 +513,7 @@ class Connection:
             columns = self._borrowed.read(block, length)
             self._dispatch(codec.COLUMNS, flags, number, count, columns)
         elif kind == codec.GRANT:
-            self._granted(number, count, *_GRANT.unpack(payload))
+            self._granted(number, count, bool(flags & codec.SET), *_GRANT.unpack(payload))
         elif kind == codec.REQUEST:
             sink = self._sinks[number] = RemoteSink(self, number)
             self._on_request(_REQUEST.unpack(payload), sink)
@@ -533,14 +543,14 @@ class Connection:
         else:
             self._write_frame(codec.frame(codec.MAPPED), 0)
 
-    def _granted(self, number: int, amount: int, batch_rows: int) -> None:
+    def _granted(self, number: int, amount: int, is_control: bool, batch_rows: float) -> None:
         with self._lock:
             sink = self._sinks.get(number)
             if sink is None:
                 return
             sink.batch_rows = batch_rows
             was_open = sink.credit.open
-            for frame in sink.credit.grant(amount):
+            for frame in sink.credit.grant(amount, is_control):
                 self._enqueue(frame, number)
             self._flush()
             is_open = sink.credit.open

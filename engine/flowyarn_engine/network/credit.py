@@ -13,6 +13,9 @@ The protocol cannot deadlock. Whenever a frame is consumed, either more than hal
 remains or the credit is topped up to a full window. A window is at least one byte. Once all frames
 are consumed, the balance is therefore positive and another frame may be sent. A grant that unblocks
 a channel wakes its producer.
+
+Frames without records, such as watermarks, spend a second balance with a constant window. They take
+no time to process, so they need no round trip even if a slow consumer accepts only one record.
 """
 
 from __future__ import annotations
@@ -28,6 +31,9 @@ F = TypeVar("F")
 #: consumer's throughput.
 INITIAL_BYTES: Final = 1
 
+#: The initial credit and the window for the frames without records, in bytes.
+CONTROL_BYTES: Final = 4096
+
 #: The limit on in-flight bytes to a subtask, across all its input channels. In-flight data delays
 #: checkpoint barriers and uses the slot's memory. With a per-channel limit, both costs would grow
 #: with the parallelism.
@@ -36,6 +42,9 @@ GATE_BYTES: Final = 2 << 20
 #: Each input channel may have at least this many bytes in flight, however many channels share
 #: `GATE_BYTES`. This is enough for a few thousand small records.
 CHANNEL_BYTES_MIN: Final = 64 << 10
+
+#: The limit for a gate with so many channels that their minimums would exceed it.
+WIDE_GATE_BYTES: Final = 32 << 20
 
 
 def channel_bytes(channels: int, max_bytes: int) -> int:
@@ -46,46 +55,49 @@ def channel_bytes(channels: int, max_bytes: int) -> int:
         max_bytes: The per-channel maximum (network.channel.credit), which applies if there are few
             channels.
     """
-    return min(max_bytes, max(GATE_BYTES // max(channels, 1), CHANNEL_BYTES_MIN))
+    channels = max(channels, 1)
+    gate_bytes = min(max(GATE_BYTES, channels * CHANNEL_BYTES_MIN), WIDE_GATE_BYTES)
+    return min(max_bytes, gate_bytes // channels)
 
 
 class SendCredit(Generic[F]):
     """The producer's credit for one channel. Releases frames in order as credit allows."""
 
-    __slots__ = ("_balance", "_queue")
+    __slots__ = ("_balances", "_queue")
 
     def __init__(self) -> None:
-        self._balance = INITIAL_BYTES
-        self._queue: deque[tuple[F, int]] = deque()
+        #: The balances, indexed by `is_control`.
+        self._balances = [INITIAL_BYTES, CONTROL_BYTES]
+        self._queue: deque[tuple[F, int, bool]] = deque()
 
     @property
     def open(self) -> bool:
-        """Whether another frame could be sent immediately."""
-        return self._balance > 0 and not self._queue
+        """Whether a frame with records could be sent immediately."""
+        return self._balances[False] > 0 and not self._queue
 
     @property
     def queued_bytes(self) -> int:
         """The total size of the frames waiting for credit."""
-        return sum(size for _, size in self._queue)
+        return sum(size for _, size, _ in self._queue)
 
-    def offer(self, frame: F, size: int) -> bool:
+    def offer(self, frame: F, size: int, is_control: bool = False) -> bool:
         """Spend credit on a frame of `size` bytes and return True if it may be sent now.
 
         Without credit, queue the frame and return False. A later call of `grant` returns the frame.
         """
-        if self.open:
-            self._balance -= size
+        if self._balances[is_control] > 0 and not self._queue:
+            self._balances[is_control] -= size
             return True
-        self._queue.append((frame, size))
+        self._queue.append((frame, size, is_control))
         return False
 
-    def grant(self, amount: int) -> list[F]:
+    def grant(self, amount: int, is_control: bool = False) -> list[F]:
         """Add `amount` bytes of credit and return the frames that may now be sent."""
-        self._balance += amount
+        self._balances[is_control] += amount
         leaving: list[F] = []
-        while self._queue and self._balance > 0:
-            frame, size = self._queue.popleft()
-            self._balance -= size
+        while self._queue and self._balances[self._queue[0][2]] > 0:
+            frame, size, is_control = self._queue.popleft()
+            self._balances[is_control] -= size
             leaving.append(frame)
         return leaving
 
@@ -95,7 +107,7 @@ class SendCredit(Generic[F]):
 
 
 class ReceiveCredit:
-    """The consumer's credit accounting for one channel.
+    """The consumer's credit accounting for one of the two balances of a channel.
 
     `received` and `consumed` may run on different threads, but each must be called from only one
     thread.
@@ -103,10 +115,10 @@ class ReceiveCredit:
 
     __slots__ = ("_consumed", "_granted", "_received")
 
-    def __init__(self) -> None:
+    def __init__(self, initial_bytes: int = INITIAL_BYTES) -> None:
         self._received = 0
         self._consumed = 0
-        self._granted = INITIAL_BYTES
+        self._granted = initial_bytes
 
     @property
     def held_bytes(self) -> int:

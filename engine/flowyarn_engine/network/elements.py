@@ -82,6 +82,8 @@ class InputGate(Protocol):
 
     #: For each channel, the operator input that it feeds.
     input_index: tuple[int, ...]
+    #: The flush period of the producers (see width.py), or 0 if they have none.
+    period_ms: int
 
     def poll(self) -> tuple[int, Element] | None:
         """Return the next element of an unblocked channel, or None if none is available.
@@ -89,6 +91,10 @@ class InputGate(Protocol):
         Channels are selected fairly. Frames stay encoded until they are polled. Polling an element
         returns its credit to the producer.
         """
+        ...
+
+    def reorder(self, input_index: int, *, to_front: bool) -> None:
+        """Move the queued elements of one input before or after those of the other inputs."""
         ...
 
     def took(self, records: int, seconds: float) -> None:
@@ -136,6 +142,8 @@ class ResultPartition(Protocol):
 
     #: Whether the batch size adapts to the consumers' throughput.
     by_pace: bool
+    #: Whether `pass_on` would send anything.
+    awaits_idle: bool
 
     @property
     def records_out(self) -> int:
@@ -147,7 +155,7 @@ class ResultPartition(Protocol):
         ...
 
     def broadcast(self, element: ControlElement) -> None:
-        """Flush the buffered records, then send a control element to every channel."""
+        """Send a control element to every channel, after all previously emitted records."""
         ...
 
     def available(self) -> bool:
@@ -169,7 +177,11 @@ class ResultPartition(Protocol):
         ...
 
     def flush(self) -> None:
-        """Send the buffered data, because the task is idle or the buffer timeout has expired."""
+        """Send the buffered data, because the buffer timeout expires."""
+        ...
+
+    def pass_on(self) -> None:
+        """Send the buffered data of an idle task, unless the current flush period had its flush."""
         ...
 
     def next_flush_ms(self) -> float | None:

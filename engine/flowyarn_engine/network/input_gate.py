@@ -25,9 +25,13 @@ class ChannelInputGate:
         input_index: For each channel, the operator input that it feeds.
         by_pace: Whether to limit the queued data by the task's throughput (buffer debloating)
             instead of by memory alone.
+        period_ms: The flush period of the producers, or 0 if they have none.
     """
 
-    def __init__(self, input_index: Sequence[int], by_pace: bool = True) -> None:
+    def __init__(
+        self, input_index: Sequence[int], by_pace: bool = True, period_ms: int = 0
+    ) -> None:
+        self.period_ms = period_ms
         self.input_index = tuple(input_index)
         self._channels: list[InputChannel] = []
         self._turns: deque[int] = deque()
@@ -82,6 +86,13 @@ class ChannelInputGate:
                 if isinstance(element, RecordBatch):
                     self.records_in += len(element)
                 return channel, element
+
+    def reorder(self, input_index: int, *, to_front: bool) -> None:
+        """Move the queued elements of one input before or after those of the other inputs."""
+        turns, inputs = self._turns, self.input_index
+        queued = [turns.popleft() for _ in range(len(turns))]
+        queued.sort(key=lambda channel: (inputs[channel] == input_index) != to_front)
+        turns.extendleft(reversed(queued))
 
     def took(self, records: int, seconds: float) -> None:
         """Report the time that the task spent processing `records` records."""

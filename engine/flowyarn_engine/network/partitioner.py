@@ -34,7 +34,8 @@ from flowyarn.datastream.transformations import (
 from flowyarn.errors import ProgramError, TypeMismatchError
 from flowyarn.records.batch import KeyIds, RecordBatch
 from flowyarn_engine.keys.validation import normalize_record_key
-from flowyarn_engine.network.batch_buffer import arrow_data
+from flowyarn_engine.network.batch_buffer import ROWS_FULL, arrow_data
+from flowyarn_engine.network.width import WIDE_CHANNELS
 
 if TYPE_CHECKING:
     import numpy as np
@@ -278,6 +279,11 @@ class HashPartitioner:
         if fields is not None and not batch.has_rows:
             targets, key_ids = self._route_columns(batch, fields)
             if targets is not None:
+                if (
+                    self._num_channels >= WIDE_CHANNELS
+                    and len(batch) < ROWS_FULL * self._num_channels
+                ):
+                    key_ids = None  # they would be lost when the consumer merges small batches
                 return split_columns(batch, targets, self._num_channels, key_ids)
         if batch.timestamps is None and not batch.watermarks:
             shares = self._split_plain_rows(batch)

@@ -1,11 +1,14 @@
 """The result partition of one output edge: a partitioner and a buffer per channel.
 
-A buffered batch is sent in these cases:
+Small batches are collected before they are partitioned, because partitioning has a cost for each
+channel that receives records. A buffered batch is sent in these cases:
 
 - The batch is full (see batch_buffer.py). Several full batches may be sent together.
 - The edge's buffer timeout has expired. All channels share one deadline.
-- A control element, such as a checkpoint barrier, is about to be sent.
-- The task is idle and calls `flush`, unless the buffer timeout is disabled.
+- A control element, such as a checkpoint barrier, is about to be sent. In a wide exchange (see
+  width.py), a watermark is buffered with the records instead.
+- The task is idle and calls `pass_on`, unless the buffer timeout is disabled. With a flush period,
+  this happens at most once between two multiples of the period on the wall clock.
 
 Only the task's thread may use a partition, except for the callbacks from channels.
 """
@@ -13,16 +16,18 @@ Only the task's thread may use a partition, except for the callbacks from channe
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from threading import RLock
 from typing import Final
 
-from flowyarn.records.batch import RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.system.clock import Clock
-from flowyarn_engine.network.batch_buffer import BatchBuffer
+from flowyarn_engine.network.batch_buffer import BatchBuffer, approximate_bytes
 from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.channels import Outgoing, OutputChannel, Sink, ignore
 from flowyarn_engine.network.elements import ControlElement, Element, Watermark
 from flowyarn_engine.network.partitioner import BroadcastPartitioner, Partitioner
+from flowyarn_engine.network.width import WIDE_CHANNELS
 
 #: Full batches of rows are held back until they total this many rows, and are then sent in one
 #: write. This saves time, because a write that wakes the receiver takes about 0.1 ms regardless of
@@ -33,6 +38,15 @@ ROWS_TOGETHER: Final = 4096
 #: its throughput early. It is not 1, because the first record would then be sent immediately. A
 #: consumer that shares the producer's thread could start on that record and block the producer.
 FIRST_ROWS: Final = 2
+
+#: A task emits at least this many records at once, or one per channel if that is less. Fewer would
+#: leave slow consumers idle. One per channel would delay barriers in proportion to the parallelism.
+SPREAD_ROWS: Final = 16
+
+#: Batches are collected until each channel gets about this many records, by `has_rows`, or until
+#: they reach `COLLECTED_BYTES_MAX`.
+COLLECTED_ROWS: Final = {True: 64, False: 256}
+COLLECTED_BYTES_MAX: Final = 8 << 20
 
 #: After this many milliseconds without backpressure, a producer assumes that its consumers have
 #: caught up.
@@ -54,6 +68,7 @@ class ChannelResultPartition:
         clock: The source of monotonic time.
         by_pace: Whether the batch size adapts to the consumers' throughput, starting with the first
             batch.
+        period_ms: The flush period, which then replaces the buffer timeout, or 0 for none.
         combine: Shortens each batch before it is partitioned. See `PartitionerSpec.combiner`.
     """
 
@@ -65,11 +80,18 @@ class ChannelResultPartition:
         buffer_timeout_ms: int,
         clock: Clock,
         by_pace: bool = True,
+        period_ms: int = 0,
         combine: Callable[[RecordBatch], RecordBatch] | None = None,
     ) -> None:
         self._combine = combine
         self._partitioner = partitioner
-        self._timeout_ms = buffer_timeout_ms
+        self._timeout_ms = period_ms or buffer_timeout_ms
+        self._period_ms = period_ms
+        #: The monotonic time until which new output does not set `awaits_idle`.
+        self._rests_until_ms = -inf
+        #: Whether `pass_on` would send anything.
+        self.awaits_idle = False
+        self._clock = clock
         self._now_ms = clock.monotonic_ms
         self._blocked: set[int] = set()
         #: The latest backpressure report: a one-element list with the sink of the channel that was
@@ -85,7 +107,8 @@ class ChannelResultPartition:
         #: `by_pace` is whether the batch size adapts to slow consumers. `_rows_max` is the current
         #: batch size in records.
         self.by_pace = by_pace
-        self._rows_max = FIRST_ROWS if by_pace else ROWS_MAX
+        self._first_rows = FIRST_ROWS * min(1, SPREAD_ROWS / max(num_channels, 1))
+        self._rows_max = self._first_rows if by_pace else ROWS_MAX
         self._woken: Callable[[], None] = ignore
         lock = RLock()
         self.channels = [
@@ -96,6 +119,9 @@ class ChannelResultPartition:
         broadcasts = isinstance(partitioner, BroadcastPartitioner)
         self._groups = [self.channels] if broadcasts else [[channel] for channel in self.channels]
         self._buffers = [BatchBuffer() for _ in self._groups]
+        self._is_wide = num_channels >= WIDE_CHANNELS
+        #: The records and watermarks that are not partitioned yet.
+        self._collected = BatchBuffer()
         #: For each buffer, the number of rows that its channels may still be holding back in order
         #: to send them in one write with later rows.
         self._held_rows = [0] * len(self._groups)
@@ -110,33 +136,33 @@ class ChannelResultPartition:
         return sum(channel.bytes_out for channel in self.channels)
 
     def emit(self, batch: RecordBatch) -> None:
-        """Partition the records across the channels and buffer them."""
+        """Buffer the records, and send the batches that are full."""
         if not len(batch):
             return
         if self._combine is not None:
             batch = self._combine(batch)
-        shares = self._partitioner.split(batch)
-        if len(self._groups) < len(shares):
-            shares = shares[:1]
-            self.records_out += len(batch) * (len(self.channels) - 1)
-        self.records_out += len(batch)
-        for group, share in shares:
-            if self._buffers[group].add(share, self._rows_max):
-                self._send_full(group, share.has_rows)
-            else:
-                self._waiting.add(group)
+        groups, collected = len(self._groups), self._collected
+        self.records_out += len(batch) * (len(self.channels) // groups)
+        enough_rows = groups * min(COLLECTED_ROWS[batch.has_rows], self._rows_max)
+        if not collected and (not self._is_wide or len(batch) >= enough_rows):
+            self._distribute(batch)
+        else:
+            collected.add(batch, ROWS_MAX)
+            if collected.rows >= enough_rows or collected.bytes >= COLLECTED_BYTES_MAX:
+                self._distribute_collected()
         if self._rows_max < ROWS_MAX and self._report_expiry_ms is None:
             self._report_expiry_ms = self._now_ms() + BACKPRESSURE_EXPIRY_MS
-        if batch.watermarks and len(shares) < len(self._groups):
-            self._watermark_other_channels({group for group, _ in shares}, batch.watermarks[-1][1])
-        if self._waiting and self._due_ms is None:
-            if self._timeout_ms == 0:
-                self._send_waiting()
-            elif self._timeout_ms > 0:
-                self._due_ms = self._now_ms() + self._timeout_ms
+        if self._waiting or collected:
+            self._schedule_flush()
 
     def broadcast(self, element: ControlElement) -> None:
         """Send a control element to every channel, after all previously emitted records."""
+        may_wait = self._is_wide and self._timeout_ms > 0
+        if may_wait and type(element) is Watermark and element.timestamp_ms != MAX_WATERMARK:
+            self._collected.set_watermark(element.timestamp_ms)
+            self._schedule_flush()
+            return
+        self._distribute_collected()
         for group, channels in enumerate(self._groups):
             # The records and the element share one write, which wakes the consumer only once.
             if self._buffers[group]:
@@ -146,7 +172,7 @@ class ChannelResultPartition:
             for channel in channels:
                 channel.send(outgoing)
         self._waiting.clear()
-        self._due_ms = None
+        self._cancel_flush()
 
     def available(self) -> bool:
         """Return whether every channel can accept another batch."""
@@ -179,13 +205,24 @@ class ChannelResultPartition:
         elif self._rows_max < ROWS_MAX:
             # The partition is still starting. Its consumers may have measured their throughput on
             # other inputs, in which case small batches never cause a backpressure report.
-            self._rows_max = max(FIRST_ROWS, min([channel.batch_rows for channel in self.channels]))
-        return min(self._rows_max * len(self.channels), ROWS_MAX)
+            self._rows_max = max(
+                self._first_rows, min([channel.batch_rows for channel in self.channels])
+            )
+        channels = len(self.channels)
+        return int(min(max(self._rows_max * channels, min(channels, SPREAD_ROWS)), ROWS_MAX))
 
     def flush(self) -> None:
         """Send the buffered data, unless the buffer timeout is disabled."""
         if self._timeout_ms != NO_TIMEOUT:
             self._send_waiting()
+
+    def pass_on(self) -> None:
+        """Send the buffered data of an idle task, unless the current flush period had its flush."""
+        if self.awaits_idle:
+            self._send_waiting()
+            if period_ms := self._period_ms:
+                left_ms = period_ms - self._clock.now_ms() % period_ms
+                self._rests_until_ms = self._now_ms() + left_ms - 1  # the wall clock rounds down
 
     def next_flush_ms(self) -> float | None:
         """Return the monotonic time in ms at which `flush` is due, or None if none is pending."""
@@ -198,21 +235,62 @@ class ChannelResultPartition:
     def close(self, *, discard: bool) -> None:
         """Release the partition. Unsent data is sent first, unless `discard` is true."""
         if discard:
+            self._collected.take()
             self._waiting.clear()
-            self._due_ms = None
+            self._cancel_flush()
         else:
             self._send_waiting()
         for channel in self.channels:
             channel.close(discard=discard)
 
+    def _schedule_flush(self) -> None:
+        if self._timeout_ms == 0:
+            self._send_waiting()
+        elif self._timeout_ms > 0 and not self.awaits_idle:
+            now_ms = self._now_ms()
+            self.awaits_idle = now_ms >= self._rests_until_ms
+            if self._due_ms is None:
+                self._due_ms = now_ms + self._timeout_ms
+
+    def _cancel_flush(self) -> None:
+        self._due_ms, self.awaits_idle = None, False
+
+    def _distribute_collected(self) -> None:
+        if not self._collected:
+            return
+        due_ms, awaits_idle = self._due_ms, self.awaits_idle
+        batches, watermark = self._collected.take()
+        for batch in batches:
+            self._distribute(batch)
+        if watermark is not None:
+            self._watermark_other_channels(set(), watermark)
+        if self._waiting:
+            # Sending a full batch may have canceled the flush that the other channels still need.
+            self._due_ms, self.awaits_idle = due_ms, awaits_idle
+
+    def _distribute(self, batch: RecordBatch) -> None:
+        """Partition a batch into the buffers of the channels, and send those that are full."""
+        shares = self._partitioner.split(batch)[: len(self._groups)]
+        # Estimating the size of each share would cost more than the share's few records.
+        is_scattered = self._is_wide and len(batch) < COLLECTED_ROWS[False] * len(shares)
+        row_bytes = approximate_bytes(batch) // len(batch) if is_scattered else 0
+        for group, share in shares:
+            if self._buffers[group].add(share, self._rows_max, row_bytes * len(share)):
+                self._send_full(group, share.has_rows)
+            else:
+                self._waiting.add(group)
+        if batch.watermarks and len(shares) < len(self._groups):
+            self._watermark_other_channels({group for group, _ in shares}, batch.watermarks[-1][1])
+
     def _watermark_other_channels(self, served: set[int], timestamp_ms: int) -> None:
-        """Buffer a batch's last watermark for the channels that received none of its records."""
+        """Buffer a watermark for the channels that did not receive it with records."""
         for group, buffer in enumerate(self._buffers):
             if group not in served:
                 buffer.set_watermark(timestamp_ms)
                 self._waiting.add(group)
 
     def _send_waiting(self) -> None:
+        self._distribute_collected()
         for group in sorted(self._waiting):
             if self._buffers[group]:
                 self._send(group)
@@ -221,7 +299,7 @@ class ChannelResultPartition:
                 self._held_rows[group] = 0
                 for channel in self._groups[group]:
                     channel.flush()
-        self._due_ms = None
+        self._cancel_flush()
 
     def _send_full(self, group: int, has_rows: bool) -> None:
         pending_rows = self._held_rows[group] + self._buffers[group].rows
@@ -233,6 +311,7 @@ class ChannelResultPartition:
             self._send(group)
 
     def _send(self, group: int, more: bool = False) -> None:
+        size = self._buffers[group].bytes
         batches, watermark = self._buffers[group].take()
         if not more:
             self._waiting.discard(group)
@@ -240,14 +319,17 @@ class ChannelResultPartition:
         channels = self._groups[group]
         shared = len(channels) > 1
         elements: list[Element] = [*batches]
-        if watermark is not None:
+        if watermark is not None and batches:
+            last = batches[-1]
+            elements[-1] = last.with_watermarks((*last.watermarks, (len(last), watermark)))
+        elif watermark is not None:
             elements.append(Watermark(watermark))
         for left, element in enumerate(elements, 1 - len(elements)):
-            outgoing = Outgoing(element, shared, more=more or left < 0)
+            outgoing = Outgoing(element, shared, more or left < 0, size if len(batches) == 1 else 0)
             for channel in channels:
                 channel.send(outgoing)
-        if not self._waiting:
-            self._due_ms = None
+        if not self._waiting and not self._collected:
+            self._cancel_flush()
 
     def _wake(self, full: Sink | None) -> None:
         if full is not None:

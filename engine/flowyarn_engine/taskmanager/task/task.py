@@ -19,7 +19,7 @@ propagate unchanged from `run_slice`. The task loop handles them and calls `aban
 from __future__ import annotations
 
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final, Protocol
@@ -39,12 +39,14 @@ from flowyarn_engine.network.elements import (
     StreamStatus,
     Watermark,
 )
+from flowyarn_engine.network.width import WIDE_CHANNELS
 from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.operator import PollStatus, TaskInfo
 from flowyarn_engine.operators.pacing import PENDING_WORK_MS, since_tick_ms
 from flowyarn_engine.taskmanager.failures.dead_letter_replay import replay_dead_letters
 from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 from flowyarn_engine.taskmanager.task.batch_size import BatchSize, Stopwatch
+from flowyarn_engine.taskmanager.task.burst import BurstDetector
 from flowyarn_engine.taskmanager.task.busy_time import BusyTime
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 from flowyarn_engine.taskmanager.task.fan_out_limiter import FanOutLimiter
@@ -64,6 +66,13 @@ BURST_WAIT_MS: Final = 2.0
 #: The time after a tick in which the sources usually emit their bursts. Operators keep buffering
 #: until then. Unlike a longer `BURST_WAIT_MS`, this time does not add up from task to task.
 BURST_START_MS: Final = 10
+
+#: The number of records up to which small batches are merged for an operator that buffers input.
+MERGED_ROWS_MAX: Final = 16_384
+
+#: The number of times per flush period that the thread of a task looks for new input. Waking up for
+#: each of many producers would cost more than processing their records.
+POLLS_PER_PERIOD: Final = 20
 
 
 class BarrierHandler(Protocol):
@@ -161,8 +170,19 @@ class Task:
         #: Whether the task has just processed a new element from the input gate ahead of a partly
         #: processed batch. If so, a partly processed batch is continued next.
         self._overtaken = False
+        #: Whether the pending batches must be finished before any new element is taken.
+        self._is_exclusive = False
         inputs = gate.input_index if gate is not None else ()
         self._several_inputs = len(set(inputs)) > 1
+        width = max(Counter(inputs).values(), default=0)
+        self._is_wide = width >= WIDE_CHANNELS
+        flush_period_ms = gate.period_ms if gate is not None else 0
+        #: The minimum time between two wakeups of the task's thread by input.
+        self.poll_interval_ms = flush_period_ms / POLLS_PER_PERIOD
+        #: The time between two bursts of input.
+        self._period_ms = flush_period_ms or info.buffer_timeout_ms
+        self._burst = BurstDetector(width if self._is_wide else 0, self._period_ms)
+        self._has_taken_input = False
         self._valve = (
             MultiInputValve(inputs) if self._several_inputs else WatermarkValve(len(inputs))
         )
@@ -224,11 +244,15 @@ class Task:
         self.work.resumed()
         monotonic_ms = self._clock.monotonic_ms
         emitted_before = self._records_emitted() if self.single_record_mode else 0
+        started_ms = monotonic_ms() if self._is_wide else 0.0
         outcome = self._next_action()
         while outcome is Outcome.MORE and monotonic_ms() < deadline_ms:
             if self.single_record_mode and self._records_emitted() > emitted_before:
                 break  # deliver the output before the next call
             outcome = self._next_action()
+        if self._is_wide and self._has_taken_input:
+            self._has_taken_input = False
+            self._burst.on_input(started_ms, monotonic_ms())
         self.work.paused()
         self.times.paused(time.perf_counter(), outcome)
         if outcome is Outcome.BLOCKED:
@@ -283,11 +307,19 @@ class Task:
         polled, self._polled = self._polled or self.gate.poll(), None
         if polled is None:
             return False
-        channel, element = polled
-        if type(element) is RecordBatch:
-            self._take_batch(channel, element)
-        else:
-            self._take_control(channel, element)
+        self._has_taken_input = True
+        # Most watermarks of a wide input change nothing, so they are skipped in a tight loop.
+        while self._is_wide and polled is not None and type(polled[1]) is Watermark:
+            if (combined := self._valve.watermark(polled[0], polled[1].timestamp_ms)) is not None:
+                self.chain.process_watermark(combined)
+                return True
+            polled = self.gate.poll()
+        if polled is not None:
+            channel, element = polled
+            if type(element) is RecordBatch:
+                self._take_batch(channel, element)
+            else:
+                self._take_control(channel, element)
         return True
 
     def _may_overtake(self) -> bool:
@@ -297,14 +329,10 @@ class Task:
         minutes. Meanwhile, the other input may deliver data that should apply to the batch, such as
         broadcast rules.
 
-        Batches that contain watermarks cannot be overtaken, because these watermarks were already
-        combined with the watermarks of the other channels.
+        Batches that arrived with watermarks cannot be overtaken, because the valve has already
+        received these watermarks. Neither can a batch that was merged from several channels.
         """
-        return (
-            self._several_inputs
-            and not self._overtaken
-            and not any([batch.watermarks for batch, _, _ in self._pending])
-        )
+        return self._several_inputs and not (self._overtaken or self._is_exclusive)
 
     def _resume(self) -> Outcome:
         before, sized_ms = self.chain.unfinished(), self.chain.sized_calls_ms
@@ -343,24 +371,38 @@ class Task:
     # ------------------------------------------------------------------------------ elements
 
     def _take_batch(self, channel: int, batch: RecordBatch) -> None:
+        self._is_exclusive = bool(batch.watermarks)
         batch = self._with_task_watermarks(channel, batch)
-        # With several inputs, a later element could overtake the rest of a merged batch.
-        if not (self._several_inputs or self.single_record_mode):
-            batch = self._merge_queued(batch)
+        if space := self._merge_space(batch):
+            self._is_exclusive = True
+            batch = self._merge_queued(channel, batch, space)
         self._pending.appendleft((batch, 0, channel))
         self._feed()
 
-    def _merge_queued(self, first: RecordBatch) -> RecordBatch:
-        """Append the batches that are queued in the gate, up to about the size of one call.
+    def _merge_space(self, batch: RecordBatch) -> int:
+        """Return how many queued records may be appended to a batch.
 
         Each of many channels delivers few records at a time, and every call has a fixed cost.
         Polling returns credit, so a larger merge would put more records ahead of a barrier.
         """
+        columnar, length = not batch.has_rows, len(batch)
+        takes_whole_batch = self.chain.takes_whole_batch(columnar)
+        if length >= ROWS_FULL or self._pending or self.single_record_mode:
+            return 0
+        if not self._is_wide and (takes_whole_batch or self._several_inputs):
+            return 0  # a few extra calls are cheap, and the inputs stay in their order of arrival
+        rows = (
+            MERGED_ROWS_MAX if takes_whole_batch else self._fan_out.rows(self._size.rows(columnar))
+        )
+        return rows - length if rows >= 2 * length else 0
+
+    def _merge_queued(self, channel: int, first: RecordBatch, space: int) -> RecordBatch:
+        """Append the batches of the same input that are queued in the gate."""
         assert self.gate is not None, "a batch requires an input gate"
-        columnar = not first.has_rows
-        if len(first) >= ROWS_FULL or self.chain.takes_whole_batch(columnar):
-            return first
-        batches, space = [first], self._fan_out.rows(self._size.rows(columnar)) - len(first)
+        batches, inputs = [first], self.gate.input_index
+        input_index = inputs[channel]
+        if self._several_inputs:
+            self.gate.reorder(input_index, to_front=True)
         while space >= len(batches[-1]) and (polled := self.gate.poll()) is not None:
             channel, element = polled
             if isinstance(element, Watermark) and element.timestamp_ms != MAX_WATERMARK:
@@ -371,6 +413,7 @@ class Task:
                     break
             elif (
                 isinstance(element, RecordBatch)
+                and inputs[channel] == input_index
                 and len(element) < ROWS_FULL
                 and can_merge(first, element)
             ):
@@ -379,6 +422,8 @@ class Task:
             else:
                 self._polled = polled
                 break
+        if self._several_inputs:  # the other inputs have the next turn, so that none starves
+            self.gate.reorder(input_index, to_front=False)
         return join(batches)
 
     def _with_task_watermarks(self, channel: int, batch: RecordBatch) -> RecordBatch:
@@ -630,24 +675,31 @@ class Task:
         """
         flushes_chain = is_thread_idle and self.chain.awaits_flush and self.quiescent()
         end_ms, self._burst_end_ms = self._burst_end_ms, None
-        if not flushes_chain and self.next_flush_ms() is None:
-            return False
         now_ms = self._clock.monotonic_ms()
+        self.flush_due(now_ms)
+        if not flushes_chain and not any([partition.awaits_idle for partition in self.partitions]):
+            return False
         if end_ms is None:
             end_ms = now_ms + self._burst_wait_ms(now_ms, flushes_chain)
+        end_ms = max(end_ms, self._burst.end_ms)
         if now_ms < end_ms:
             self._burst_end_ms = end_ms
             return False
         self._passed_on_ms = now_ms
         if flushes_chain:
             self.chain.flush()
-        self.flush_due(inf)
+        self.pass_on_partitions()
         return flushes_chain
+
+    def pass_on_partitions(self) -> None:
+        """Send the output that the partitions buffer only as long as the task has work."""
+        for partition in self.partitions:
+            partition.pass_on()
 
     def _burst_wait_ms(self, now_ms: float, flushes_chain: bool) -> float:
         """Return the time for which more input of the current burst is expected."""
         timeout_ms = self.info.buffer_timeout_ms
-        if self._source or now_ms - self._passed_on_ms >= 2 * timeout_ms:
+        if self._source or now_ms - self._passed_on_ms >= 2 * self._period_ms:
             return 0.0
         start_ms = min(BURST_START_MS, timeout_ms / 10) if flushes_chain else 0
         return max(BURST_WAIT_MS, start_ms - since_tick_ms(self._clock, timeout_ms))

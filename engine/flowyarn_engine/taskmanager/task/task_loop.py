@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import logging
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from math import inf
@@ -149,6 +150,8 @@ class TaskLoop:
         self._takes_checkpoints = False
         self._writing_time = WriteBudget()
         self._stopping = False
+        #: The end of the last sleep, and the longest `poll_interval_ms` of the tasks.
+        self._woke_ms, self._poll_interval_ms = -inf, 0.0
         self._metrics_due_ms = clock.monotonic_ms() + factory.metrics_interval_ms
         self._maintenance_due_ms = self._metrics_due_ms
         self.services = SlotServices(
@@ -316,7 +319,7 @@ class TaskLoop:
                     return True
                 entry.may_hold_output = task.holds_output
             elif is_thread_idle:
-                task.flush_due(inf)
+                task.pass_on_partitions()
         except BaseException as error:
             self._on_error(entry, error)
         return False
@@ -386,8 +389,15 @@ class TaskLoop:
     def _sleep(self) -> None:
         """Wait for mail, data, or the next timer, flush or metrics report."""
         now_ms = self._clock.monotonic_ms()
-        self._mailbox.wait(self._sleep_s(now_ms))
-        slept_s = (self._clock.monotonic_ms() - now_ms) / 1000
+        sleep_s = self._sleep_s(now_ms)
+        # Input is ignored for a while, so that the input of many producers accumulates.
+        deaf_s = min(sleep_s, (self._woke_ms + self._poll_interval_ms - now_ms) / 1000)
+        if deaf_s > 0:
+            time.sleep(deaf_s)
+            sleep_s -= deaf_s
+        self._mailbox.wait(sleep_s)
+        self._woke_ms = self._clock.monotonic_ms()
+        slept_s = (self._woke_ms - now_ms) / 1000
         for entry in self._running:
             if entry.outcome is Outcome.IDLE and entry.task is not None:
                 entry.task.on_idle(slept_s)
@@ -514,6 +524,7 @@ class TaskLoop:
             self._on_error(entry, error)
             return
         self._running.append(entry)
+        self._poll_interval_ms = max(self._poll_interval_ms, entry.task.poll_interval_ms)
         self._report(entry, pb.RUNNING)
 
     def _on_error(self, entry: _Entry, error: BaseException) -> None:

@@ -4,6 +4,7 @@ import pytest
 
 from flowyarn_engine.network.buffer_debloater import (
     DEBLOAT_TARGET_S,
+    DEBLOAT_TARGET_S_MAX,
     ROWS_MAX,
     SHARE_S_MIN,
     BufferDebloater,
@@ -28,11 +29,17 @@ def test_in_flight_row_limit_is_divided_evenly_among_channels(channels: int) -> 
     assert abs(pace.rows * channels - DEBLOAT_TARGET_S / 0.001) <= channels / 2
 
 
-def test_in_flight_limit_per_channel_covers_at_least_one_record_and_one_network_round_trip() -> (
-    None
-):
-    assert pace_of(8, (1, 60.0)).rows == 1
-    assert pace_of(1000, *[(10, 0.001)] * 100).rows == round(SHARE_S_MIN / 0.0001)
+def test_in_flight_limit_grows_with_the_channels_only_up_to_a_maximum() -> None:
+    calls = [(100, 0.001)] * 100
+    assert pace_of(100, *calls).rows == round(SHARE_S_MIN / 1e-5)
+    for channels in (500, 5_000):
+        assert pace_of(channels, *calls).rows * channels == round(DEBLOAT_TARGET_S_MAX / 1e-5)
+
+
+def test_slow_task_asks_for_less_than_one_record_per_channel() -> None:
+    pace = pace_of(500, (1, 0.1))
+    assert pace.rows == 1
+    assert pace.batch_rows * 500 == pytest.approx(DEBLOAT_TARGET_S_MAX / 0.1 / 2)
 
 
 def test_in_flight_row_limit_adapts_to_throughput_changes() -> None:

@@ -44,7 +44,7 @@ class Link:
         for frame in self.encoder.encode(element, cache):
             head = codec.HEADER.unpack(codec.header(frame, 5))
             payload = bytearray(b"".join(bytes(part) for part in frame.parts))
-            assert head == (1, frame.kind, frame.flags, 5, len(payload), frame.records)
+            assert head == (codec.VERSION, frame.kind, frame.flags, 5, len(payload), frame.records)
             self.kinds.append(frame.kind)
             decoded = self.decoder.decode(frame.kind, frame.flags, frame.records, payload)
             if decoded is not None:

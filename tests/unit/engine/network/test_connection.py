@@ -259,9 +259,9 @@ def test_producer_exceeding_credit_is_disconnected(pair: Pair) -> None:
 @pytest.mark.parametrize(
     "head",
     [
-        codec.HEADER.pack(2, codec.WATERMARK, 0, 1, 8, 0),
-        codec.HEADER.pack(1, codec.ROWS, 0, 1, 0xFFFFFFFF, 0),
-        codec.HEADER.pack(1, 77, 0, 1, 0, 0),
+        codec.HEADER.pack(codec.VERSION + 1, codec.WATERMARK, 0, 1, 8, 0),
+        codec.HEADER.pack(codec.VERSION, codec.ROWS, 0, 1, 0xFFFFFFFF, 0),
+        codec.HEADER.pack(codec.VERSION, 77, 0, 1, 0, 0),
     ],
     ids=["version", "length", "kind"],
 )

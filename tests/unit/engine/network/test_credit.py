@@ -7,7 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flowyarn.errors import ClusterError
-from flowyarn_engine.network.credit import INITIAL_BYTES, ReceiveCredit, SendCredit, channel_bytes
+from flowyarn_engine.network.credit import (
+    CONTROL_BYTES,
+    INITIAL_BYTES,
+    ReceiveCredit,
+    SendCredit,
+    channel_bytes,
+)
 
 CREDIT = 1000
 
@@ -48,6 +54,15 @@ def test_later_frame_never_overtakes_queued_frame() -> None:
     credit.offer("b", 1)
     assert credit.grant(CREDIT) == ["b"]
     assert credit.offer("c", 1)
+
+
+def test_control_frames_have_their_own_credit_but_keep_their_order() -> None:
+    credit: SendCredit[str] = SendCredit()
+    assert credit.offer("watermark", CONTROL_BYTES, is_control=True) and credit.open
+    assert not credit.offer("barrier", 1, is_control=True)
+    assert not credit.offer("records", 1)
+    assert credit.grant(CREDIT) == []
+    assert credit.grant(1, is_control=True) == ["barrier", "records"]
 
 
 def test_discarded_frames_are_not_sent() -> None:

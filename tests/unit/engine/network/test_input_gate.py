@@ -1,12 +1,14 @@
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from typing import Any
 
 import pytest
 
 from flowyarn.errors import ClusterError
 from flowyarn.records.batch import RecordBatch
+from flowyarn_engine.network.channels import LocalChannel, Outgoing
 from flowyarn_engine.network.elements import Element, Watermark
 from flowyarn_engine.network.input_gate import ChannelInputGate
 
@@ -121,3 +123,17 @@ def test_input_gate_counts_received_records_and_bytes() -> None:
     assert gate.records_in == 3 and gate.bytes_in == 20
     gate.close()
     assert gate.bytes_in == 20
+
+
+def test_reordering_moves_one_input_and_keeps_the_order_of_each() -> None:
+    gate = ChannelInputGate([0, 0, 1])
+    channels = [
+        LocalChannel(1 << 20, gate.pace, partial(gate.arrived, index)) for index in range(3)
+    ]
+    gate.connect(channels)
+    for time_ms, index in enumerate([2, 1, 2, 0]):
+        channels[index].send(Outgoing(Watermark(time_ms), shared=False))
+    gate.reorder(0, to_front=True)
+    assert gate.poll() == (1, Watermark(1))
+    gate.reorder(0, to_front=False)
+    assert list(iter(gate.poll, None)) == [(2, Watermark(0)), (2, Watermark(2)), (0, Watermark(3))]

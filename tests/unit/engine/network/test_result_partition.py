@@ -1,7 +1,10 @@
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from typing import Any
+
+import pytest
 
 from flowyarn.datastream.transformations import PartitionerKind, PartitionerSpec
 from flowyarn.errors import FlowyarnError
@@ -33,7 +36,7 @@ class FakeSink:
         self.closed: bool | None = None
         self.narrow = narrow
         self.bytes_out = 0
-        self.batch_rows = ROWS_MAX
+        self.batch_rows: float = ROWS_MAX
 
     def send(self, outgoing: Outgoing) -> bool:
         self.bytes_out += 100
@@ -59,7 +62,13 @@ class FakeSink:
 
 class Fixture:
     def __init__(
-        self, channels: int = 1, kind: str = "REBALANCE", *, timeout_ms: int = 100, **more: Any
+        self,
+        channels: int = 1,
+        kind: str = "REBALANCE",
+        *,
+        timeout_ms: int = 100,
+        period_ms: int = 0,
+        **more: Any,
     ) -> None:
         self.clock = ManualClock(1_000_000)
         spec = PartitionerSpec(PartitionerKind[kind], **more)
@@ -67,6 +76,7 @@ class Fixture:
             create_partitioner(spec, channels),
             channels,
             buffer_timeout_ms=timeout_ms,
+            period_ms=period_ms,
             clock=self.clock,
         )
         self.sinks = [FakeSink() for _ in range(channels)]
@@ -81,6 +91,19 @@ class Fixture:
 
 def rows(*values: Any) -> RecordBatch:
     return RecordBatch.from_rows(list(values))
+
+
+def flattened(elements: list[Element]) -> list[Any]:
+    """Return the records and control elements in order, including the watermarks in batches."""
+    items: list[Any] = []
+    for element in elements:
+        parts = element.split_at_watermarks() if isinstance(element, RecordBatch) else [element]
+        for part in parts:
+            if isinstance(part, RecordBatch):
+                items += part.rows()
+            else:
+                items.append(Watermark(part) if isinstance(part, int) else part)
+    return items
 
 
 def test_full_batch_is_sent_immediately() -> None:
@@ -161,13 +184,11 @@ def test_watermarks_reach_channels_without_records() -> None:
     marked = RecordBatch([1, 2], None, watermarks=((1, 100), (2, 200)))
     fixture.partition.emit(marked)
     fixture.partition.flush()
-    assert [sink.records() for sink in fixture.sinks] == [
-        [[1], Watermark(200)],
-        [[2], Watermark(200)],
+    assert [flattened(sink.sent) for sink in fixture.sinks] == [
+        [1, Watermark(200)],
+        [Watermark(100), 2, Watermark(200)],
         [Watermark(200)],
     ]
-    (first,) = (e for e in fixture.sinks[1].sent if isinstance(e, RecordBatch))
-    assert first.watermarks == ((0, 100),)
 
 
 def test_empty_batches_are_dropped() -> None:
@@ -299,3 +320,72 @@ def test_bytes_are_counted_over_all_channels() -> None:
     assert fixture.partition.bytes_out == 400
     fixture.partition.close(discard=True)
     assert fixture.partition.bytes_out == 400
+
+
+def test_wide_partition_writes_a_burst_and_its_watermarks_once_per_channel() -> None:
+    fixture = Fixture(32).attach()
+    assert fixture.partition.batch_rows() == ROWS_MAX
+    for number in range(40):
+        fixture.partition.emit(rows(number, number))
+        fixture.partition.broadcast(Watermark(number))
+    fixture.partition.pass_on()
+    assert [(len(sink.sent), sink.written) for sink in fixture.sinks] == [(1, 1)] * 32
+    assert {flattened(sink.sent)[-1] for sink in fixture.sinks} == {Watermark(39)}
+
+
+def test_idle_task_flushes_once_per_period() -> None:
+    fixture = Fixture(128, "GLOBAL", period_ms=200).attach()
+    partition, sink = fixture.partition, fixture.sinks[0]
+    for tick in range(6):
+        partition.emit(rows(tick))
+        partition.pass_on()
+        fixture.clock.advance(100)
+    assert sink.records() == [[0], [1, 2], [3, 4]]
+    assert not partition.awaits_idle, "only new output may use up the next period's flush"
+    assert partition.next_flush_ms() == fixture.clock.monotonic_ms() + 100
+
+
+def test_slow_consumers_limit_the_records_of_all_channels_together() -> None:
+    fixture = Fixture(512)
+    for sink in fixture.sinks:
+        sink.batch_rows = 0.001
+    assert fixture.attach().partition.batch_rows() == 16
+
+
+@pytest.mark.parametrize("channels", [1, 3, 8, 130])
+@pytest.mark.parametrize("kind", ["REBALANCE", "BROADCAST"])
+def test_buffering_preserves_the_position_of_each_record(channels: int, kind: str) -> None:
+    """Each record must follow the same watermark and barrier as without any buffering."""
+
+    def positions(items: list[Any]) -> list[tuple[Any, Any, Any]]:
+        latest: dict[type, Any] = {Watermark: None, Barrier: None}
+        result = []
+        for item in items:
+            latest[type(item)] = item
+            if type(item) is not Watermark:
+                result.append((item, latest[Watermark], latest[Barrier]))
+        return result
+
+    rng = random.Random(channels)
+    fixture = Fixture(channels, kind, period_ms=200 * (channels > 64)).attach()
+    partition, emitted, count = fixture.partition, list[Any](), 0
+    for step in range(80):
+        if (choice := rng.random()) < 0.5:
+            numbers = range(count, count := count + rng.choice((1, 2, 9, 70)))
+            emitted += numbers
+            partition.emit(rows(*numbers))
+        elif choice < 0.85:
+            emitted.append(Watermark(step) if choice < 0.8 else Barrier(step, 0))
+            partition.broadcast(emitted[-1])
+        else:
+            partition.pass_on()
+        fixture.clock.advance(rng.randrange(30))
+    if partition.next_flush_ms() is not None:
+        partition.flush()
+    for index, sink in enumerate(fixture.sinks):
+        is_broadcast = kind == "BROADCAST"
+        expected = [
+            n for n in emitted if type(n) is not int or is_broadcast or n % channels == index
+        ]
+        actual = flattened(sink.sent[: sink.written])
+        assert positions([*actual, "end"]) == positions([*expected, "end"])

@@ -35,6 +35,7 @@ class Gate:
 
     def __init__(self, *input_index: int) -> None:
         self.input_index = input_index
+        self.period_ms = 0
         self.elements: deque[tuple[int, Element]] = deque()
         self.blocked: set[int] = set()
         self.closed = False
@@ -45,6 +46,12 @@ class Gate:
                 del self.elements[index]
                 return channel, element
         return None
+
+    def reorder(self, input_index: int, *, to_front: bool) -> None:
+        def is_last(element: tuple[int, Element]) -> bool:
+            return (self.input_index[element[0]] == input_index) != to_front
+
+        self.elements = deque(sorted(self.elements, key=is_last))
 
     def took(self, records: int, seconds: float) -> None:
         """Ignore the measurement, because this gate does not limit its queue."""
@@ -76,6 +83,7 @@ class Partition:
         self.closed: bool | None = None
         self.records_out = 0
         self.by_pace = True
+        self.awaits_idle = False
         self.takes = ROWS_MAX
 
     def emit(self, batch: RecordBatch) -> None:
@@ -96,6 +104,7 @@ class Partition:
         return self.takes
 
     def flush(self) -> None: ...
+    def pass_on(self) -> None: ...
     def next_flush_ms(self) -> float | None:
         return None
 

@@ -43,7 +43,7 @@ class Grant:
             home = self.homes.get(key, manager)
             require(
                 home is manager or home.name not in self.usable & (self.free | newcomers),
-                f"{key} moved to {manager.name}, although {home.name} has its state and had room",
+                f"{key} moved to {manager.name}, although {home.name} has its state and had space",
             )
 
 

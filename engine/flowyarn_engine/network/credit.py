@@ -43,7 +43,7 @@ GATE_BYTES: Final = 2 << 20
 #: `GATE_BYTES`. This is enough for a few thousand small records.
 CHANNEL_BYTES_MIN: Final = 64 << 10
 
-#: The limit for a gate with so many channels that their minimums would exceed it.
+#: The limit for a gate whose channels would together exceed it with `CHANNEL_BYTES_MIN` each.
 WIDE_GATE_BYTES: Final = 32 << 20
 
 

@@ -476,17 +476,20 @@ def test_operations_fit_in_a_fraction_of_the_state(
     assert job.checkpoint_bytes() >= state_bytes
     job.flow("checkpoint", "--full")
     job.rescale(2)
+    job.run_round(1)
     job.rescale(1)
+    job.run_round(2)
 
     native = job.stop("native")
     run_client(FLOW, "savepoint", "inspect", native)
     assert export(native, directory / "state.parquet") >= state_bytes
     job.start(1, native)
+    job.run_round(3)
     canonical = job.stop("canonical")
     shutil.rmtree(native)
     assert bytes_in(canonical) >= state_bytes
     job.start(1, canonical)
-    job.run_round(1)  # reading takes minutes, so it verifies all earlier operations together
+    job.run_round(4)
     job.cancel()
 
     if shape.name != "timers":  # timers have no TTL
@@ -501,7 +504,7 @@ def test_operations_fit_in_a_fraction_of_the_state(
     shutil.rmtree(canonical)
     # `with_state` writes values without the timestamps of a TTL.
     job.start(2, rewritten, ttl_s=LONG_TTL_S if shape.name == "join" else None)
-    job.run_round(1)
+    job.run_round(4)
     if shape.name == "collections":
         check_lists(job.stop("canonical"), shape)  # the lists have been through all of the above
     else:

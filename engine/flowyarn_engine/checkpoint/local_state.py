@@ -70,25 +70,29 @@ class LocalState:
         paths: Mapping[str, str],
         checksums: Mapping[str, int] | None = None,
     ) -> None:
-        """Link RocksDB's files.
+        """Link the RocksDB files that already have a copy or are listed in `checksums`.
+
+        Other files are skipped. A checksum computed now could certify a file that has been
+        corrupted since its upload.
 
         Args:
             paths: The path of each file, by name.
-            checksums: The CRC-32 of the files whose checksum is known, by path.
+            checksums: The CRC-32 of the files that were just uploaded or downloaded, by path.
         """
         copies = self._copies()
-        for name, path in paths.items() if self._directories else ():
-            with suppress(OSError):
-                if name in copies:
-                    file_name = copies[name].name
-                else:
-                    file_name = name + _suffix((checksums or {}).get(path) or _crc32(path))
-                for directory in self._directories:
-                    with suppress(OSError):  # a link cannot cross file systems
-                        copy = _checkpoint_directory(directory, checkpoint_id) / file_name
-                        os.link(path, copy)
-                        copy.with_name(_stamp(copy)).touch()
-                        break
+        for name, path in paths.items():
+            if name in copies:
+                file_name = copies[name].name
+            elif checksums and path in checksums:
+                file_name = name + _suffix(checksums[path])
+            else:
+                continue
+            for directory in self._directories:
+                with suppress(OSError):  # a link cannot cross file systems
+                    copy = _checkpoint_directory(directory, checkpoint_id) / file_name
+                    os.link(path, copy)
+                    copy.with_name(_stamp(copy)).touch()
+                    break
 
     @contextmanager
     def writing(self, checkpoint_id: int, name: str) -> Iterator[Callable[[bytes], None]]:
@@ -191,7 +195,7 @@ def _device(path: str) -> int:
     return -1
 
 
-def _crc32(path: str | Path) -> int:
+def _crc32(path: Path) -> int:
     checksum = 0
     with open(path, "rb") as file:
         while data := file.read(_READ_BYTES):

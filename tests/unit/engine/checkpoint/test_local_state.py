@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -18,7 +19,7 @@ def local(tmp_path: Path) -> LocalState:
     state = LocalState([str(tmp_path / "local")])
     (tmp_path / "table").write_bytes(b"rows")
     os.utime(tmp_path / "table", (0, 0))
-    state.add(1, {"a.sst": str(tmp_path / "table")})
+    state.add(1, {"a.sst": str(tmp_path / "table")}, {str(tmp_path / "table"): zlib.crc32(b"rows")})
     (tmp_path / "table").unlink()
     with state.writing(2, "b.state") as write:
         write(b"two ")
@@ -68,6 +69,19 @@ def test_reported_corruption_is_found_despite_later_checkpoints(
     assert contents(local) == {"b.state": b"two parts"}
 
 
+def test_discarded_copy_does_not_return_with_a_new_checksum(
+    local: LocalState, tmp_path: Path
+) -> None:
+    """After a rescaling, one subtask can use a file that another subtask finds to be damaged."""
+    working_file = tmp_path / "working"
+    working_file.hardlink_to(local.find(["a.sst"])["a.sst"])
+    working_file.write_bytes(b"rowS")
+    assert not local.find(["a.sst"])
+    local.add(1, {"a.sst": str(working_file)}, {})
+    local.disable_stamps()
+    assert "a.sst" not in contents(local)
+
+
 def test_failed_write_leaves_no_copy(local: LocalState, tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="storage"), local.writing(3, "c.state") as write:
         write(b"part")
@@ -84,7 +98,7 @@ def test_only_the_base_of_earlier_checkpoints_is_kept(local: LocalState) -> None
 
 def test_missing_directory_is_not_an_error(tmp_path: Path) -> None:
     local = LocalState([str(tmp_path / "deleted")])
-    local.add(1, {"a.sst": __file__})
+    local.add(1, {"a.sst": __file__}, {__file__: 0})
     with local.writing(1, "b.state") as write:
         write(b"part")
     local.remove_before(2)

@@ -16,7 +16,8 @@ Verifying all checksums would make the time of a recovery grow with the state. A
 accepted unread if its stamp shows that it is unmodified. The disk may still have corrupted it, but
 RocksDB verifies each block that it reads, so the task would fail. The task then disables the
 stamps, because every checkpoint renews them. A stamp is also valid only once, in case the damage
-crashes the process. The following restart therefore finds the damage.
+crashes the process. The following restart therefore finds the damage. An upload bypasses RocksDB,
+so it calls `verify`.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from typing import Final
 
 from flowyarn.io.filesystems import is_local, local_path
 from flowyarn_engine.checkpoint.store import CHECKPOINT
+from flowyarn_engine.state.corruption import CorruptFileError
 
 logger = logging.getLogger(__name__)
 
@@ -61,8 +63,24 @@ class LocalState:
         return LocalState([path for path in directories if _device(path) != device])
 
     def new_checksums(self) -> dict[str, int] | None:
-        """Return a dict in which `copy_files` collects checksums for `add`, if any are needed."""
+        """Return a dict in which `copy_files` collects checksums, if any are needed."""
         return {} if self._directories else None
+
+    def verify(self, paths: Mapping[str, str], checksums: Mapping[str, int]) -> None:
+        """Compare the checksums of an upload with the recorded checksums. See `add`.
+
+        Raises:
+            CorruptFileError: If a file has changed since its copy was added.
+        """
+        copies = self._copies()
+        for name in copies.keys() & paths.keys():
+            checksum = checksums.get(paths[name])
+            if checksum is not None and _suffix(checksum) != copies[name].suffix:
+                raise CorruptFileError(
+                    f"the local RocksDB file {paths[name]} is corrupt",
+                    hint="check the TaskManager's disk; to replace the file, run `flow cancel "
+                    "--retain-checkpoint` and resume the job from that checkpoint",
+                )
 
     def add(
         self,
@@ -129,7 +147,7 @@ class LocalState:
             discard()
 
     def disable_stamps(self) -> None:
-        """Verify the checksum of every copy from now on, because RocksDB has found corruption."""
+        """Verify the checksum of every copy from now on, because a file was corrupt."""
         for directory in self._directories:
             with suppress(OSError):
                 (directory / _CORRUPT).touch()

@@ -21,7 +21,8 @@ class SharedUpload:
         directory: The destination directory.
         new: Maps the local name of each file that must be uploaded to its destination name.
         wake: Called on the upload thread when the upload ends.
-        local_state: Receives all files after a successful upload, under `checkpoint_id`.
+        local_state: Verifies the uploaded files, and receives all files after a successful upload.
+        checkpoint_id: The checkpoint to which the local copies belong, or None to add no copies.
 
     Attributes:
         ended: Whether the upload has finished. `error` is set if it failed.
@@ -36,7 +37,7 @@ class SharedUpload:
         new: Mapping[str, str],
         wake: Callable[[], None],
         local_state: LocalState,
-        checkpoint_id: int,
+        checkpoint_id: int | None,
     ) -> None:
         self.ended = False
         self.error: Exception | None = None
@@ -76,7 +77,9 @@ class SharedUpload:
             with filesystems.writing(self._directory):
                 target = files_of(self._directory)
                 copy_files(LocalFiles(), target, paths, lambda: self._dropped, checksums)
-            self._local_state.add(self._checkpoint_id, files.paths, checksums)
+            self._local_state.verify(files.paths, checksums or {})
+            if self._checkpoint_id is not None:
+                self._local_state.add(self._checkpoint_id, files.paths, checksums)
         except Exception as error:  # a storage library may raise any exception
             self.error = error
         if self._dropped or self.error is not None:

@@ -17,6 +17,7 @@ from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.checkpoint.metadata_pb2 import StateSection
 from flowyarn_engine.checkpoint.savepoint_directory import SAME_DIRECTORY_HINT
 from flowyarn_engine.checkpoint.shared import SharedFileNames, shared_directory_of
+from flowyarn_engine.state.corruption import is_corruption
 from flowyarn_engine.state.rocks.store import LinkedFiles
 from flowyarn_engine.state.snapshot import Piece, Section, SnapshotEncoder, StateInfo
 from flowyarn_engine.taskmanager.snapshot.shared_upload import SharedUpload
@@ -32,7 +33,7 @@ class Destination(Struct, frozen=True, kw_only=True):
         inline_bytes_max: The maximum state size to send inline with the acknowledgment.
         take_files: Returns the stored names of RocksDB's files (see `StoredFiles`). None if the
             destination needs entries instead.
-        local_state: Receives a copy of each file.
+        local_state: Verifies RocksDB's files, and receives a copy of each file of a checkpoint.
     """
 
     checkpoint_id: int
@@ -102,6 +103,8 @@ class SnapshotOutput:
         for transfer in self._transfers:
             if (error := transfer.error) is None:
                 continue
+            if is_corruption(error):
+                raise error
             if destination.is_savepoint and isinstance(error, FlowyarnError):
                 error.message = (
                     f"this TaskManager cannot write to the savepoint directory "
@@ -137,7 +140,8 @@ class SnapshotOutput:
         names, directory = destination.take_files(files.names), destination.directory
         if not destination.is_savepoint:
             directory = shared_directory_of(directory)
-        local_state, checkpoint_id = destination.local_state, destination.checkpoint_id
+        local_state = destination.local_state
+        checkpoint_id = None if destination.is_savepoint else destination.checkpoint_id
         upload = SharedUpload(files, directory, names.new, self._wake, local_state, checkpoint_id)
         return names.files.values(), upload
 
@@ -152,7 +156,8 @@ class SnapshotOutput:
                 "program selects another storage",
             )
         checkpoint_id, name = destination.checkpoint_id, destination.file_name
-        local_copy = destination.local_state.writing(checkpoint_id, f"{checkpoint_id}-{name}")
+        local_state = LocalState() if destination.is_savepoint else destination.local_state
+        local_copy = local_state.writing(checkpoint_id, f"{checkpoint_id}-{name}")
         return StateFile(join(destination.directory, name), self._wake, local_copy)
 
     def close(self) -> None:

@@ -23,7 +23,6 @@ from flowyarn.io import filesystems
 from flowyarn.system.clock import Clock
 from flowyarn.system.ids import random_id
 from flowyarn_engine.checkpoint import aligner
-from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.checkpoint.metadata_pb2 import SubtaskMetadata
 from flowyarn_engine.checkpoint.shared import StoredFiles
 from flowyarn_engine.checkpoint.store import CHECKPOINT
@@ -211,7 +210,6 @@ class TaskCheckpoints:
             directory=barrier.savepoint,
             file_name=f"{random_id()}.state",  # a local copy is found by its name
             take_files=take_all_files if barrier.native else None,
-            local_state=LocalState(),
             is_savepoint=True,
         )
         return [checkpoint, savepoint]

@@ -34,6 +34,7 @@ from flowyarn.io.collection import CollectionSource
 from flowyarn.io.source_reader import PositionedSplit
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn_engine.checkpoint.files import LocalFiles, files_of
+from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.checkpoint.metadata_pb2 import OperatorMetadata
 from flowyarn_engine.checkpoint.state_assignment import place
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore, TaskSnapshot
@@ -109,14 +110,14 @@ class Played:
         assert last.HasField("checkpoint_acknowledged"), last
         return last.checkpoint_acknowledged
 
-    def declined(self) -> pb.Failure:
+    def declined(self, checkpoint_id: int = 1) -> pb.Failure:
         """Write until the checkpoint is declined, and return the reason."""
         while not self.sent:
             if not self.checkpoints.write() and not self.sent:
                 assert self.woken.wait(DEADLINE_S)
                 self.woken.clear()
         (message,) = self.sent
-        assert message.checkpoint_declined.checkpoint_id == 1
+        assert message.checkpoint_declined.checkpoint_id == checkpoint_id
         return message.checkpoint_declined.reason
 
 
@@ -368,6 +369,31 @@ def test_checkpoint_is_declined_if_shared_files_cannot_be_stored(tmp_path: Path)
     gate.elements.append((0, timed((2, 2))))
     played.run()
     assert records(played.partition.out)[-1] == (2, 2, [2]), "the task must keep running"
+    played.task.abandon()
+
+
+def test_native_savepoint_is_declined_if_a_local_file_is_corrupt(tmp_path: Path) -> None:
+    job = f"memory:/{tmp_path}"
+    for name in ("shared", "intact", "corrupt"):
+        files_of(job).make_directories(f"{job}/{name}")
+    spec, options = CASES["state and timers on disk"]
+    played = Played(spec, gate := Gate(0), directory=job, incremental=True, **options)
+    played.task.local_state = LocalState([str(tmp_path)])
+    gate.elements.append((0, timed((1, 1))))
+    for barrier in (BARRIER, Barrier(2, 0, base_id=1, savepoint=f"{job}/intact", native=True)):
+        gate.elements.append((0, barrier))
+        played.run()
+        played.acknowledged()
+
+    [copy] = tmp_path.glob("chk-2/*.sst.????????")
+    status = copy.stat()
+    copy.write_bytes(bytes(status.st_size))
+    os.utime(copy, ns=(status.st_atime_ns, status.st_mtime_ns))
+    played.sent.clear()
+    gate.elements.append((0, Barrier(3, 0, base_id=2, savepoint=f"{job}/corrupt", native=True)))
+    played.run()
+    assert played.declined(3).message.startswith("the local RocksDB file")
+    assert not played.task.local_state.find([copy.stem]), "a restart must download the file"
     played.task.abandon()
 
 

@@ -32,11 +32,12 @@ _format = click.option(
     "-type",
     "--type",
     "format_type",
+    metavar="FORMAT",
     type=click.Choice(["canonical", "native"], case_sensitive=False),
     callback=lambda _context, _parameter, value: value and value.upper(),
-    help="The savepoint's format. Every state backend restores a canonical savepoint (the "
-    "default). A native savepoint contains RocksDB's files and is faster, but only the rocksdb "
-    "backend restores it.",
+    help="The savepoint's format: `canonical` (the default) or `native`. Every state backend "
+    "restores a canonical savepoint. A native savepoint contains RocksDB's files and is faster, "
+    "but only the rocksdb backend restores it.",
 )
 
 

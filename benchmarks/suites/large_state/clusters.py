@@ -76,6 +76,7 @@ class Cluster(ABC):
 
     Attributes:
         control: The directory of the control files; see `job`.
+        rest: The REST client, after the first `start`.
         job_path: The job's path in the REST API, after `submit`.
     """
 
@@ -88,7 +89,6 @@ class Cluster(ABC):
         }
         self._client_options = self._options | {"execution.target": "remote"}
         self._processes: dict[subprocess.Popen[bytes], Path] = {}
-        self.rest = connect(self._client_options)
         self.control = directory / "control"
         self.control.mkdir(parents=True)
         self.job_path = ""
@@ -104,6 +104,8 @@ class Cluster(ABC):
 
         def has_joined() -> bool:
             assert process.poll() is None, home.with_suffix(".log").read_text()
+            # A client reads the user's secret, which the first JobManager on a machine creates.
+            self.rest = connect(self._client_options)
             with suppress(FlowyarnError):
                 return bool(self.rest.get("/overview")["taskmanagers"] == len(self._processes) - 1)
             return False

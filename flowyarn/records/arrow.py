@@ -54,6 +54,13 @@ ROW_KIND = pa.field("$kind", pa.int8())
 #: `DeserializationSchema.deserialize_columns`.
 MESSAGE_INDEX = pa.field("$message", pa.int32())
 
+#: For this many values of these types, `to_pylist` costs less than a conversion through NumPy.
+_FEW_VALUES = 8
+_SCALAR_TYPE_IDS = frozenset(
+    column_type.id
+    for column_type in (pa.bool_(), pa.int8(), pa.int32(), pa.int64(), pa.float64(), pa.string())
+)
+
 _BASIC_TYPES: dict[BasicType, pa.DataType] = {
     BasicType.STRING: pa.string(),
     BasicType.BYTE: pa.int8(),
@@ -402,6 +409,8 @@ def stores_plain_values(type_info: TypeInformation, columns: Iterable[int]) -> b
 def values_of(column: pa.Array) -> list[Any]:
     """Return a column's values as Python objects, like `to_pylist` but faster."""
     column_type = column.type
+    if len(column) <= _FEW_VALUES and column_type.id in _SCALAR_TYPE_IDS:
+        return cast(list[Any], column.to_pylist())
     if pa.types.is_null(column_type):
         return [None] * len(column)
     if pa.types.is_primitive(column_type) and not pa.types.is_temporal(column_type):

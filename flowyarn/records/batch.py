@@ -51,6 +51,10 @@ if TYPE_CHECKING:
 #: The watermark at the end of the input (Flink's Long.MAX_VALUE). No earlier record can follow it.
 MAX_WATERMARK: Final = 2**63 - 1
 
+#: Queries process smaller batches row by row, which is at least as fast for them. The limit is low,
+#: because exchanges and stateful operators are slower for rows.
+COLUMN_ROWS_MIN: Final = 16
+
 Watermarks = tuple[tuple[int, int], ...]
 
 
@@ -429,30 +433,34 @@ def join(batches: Sequence[RecordBatch]) -> RecordBatch:
         columns = _joined_columns([batch.columns() for batch in batches])
     if first.keys is not None:
         keys = list(chain.from_iterable([batch.keys or () for batch in batches]))
-    watermarks: list[tuple[int, int]] = []
-    if any(batch.watermarks for batch in batches):
-        offset = 0
-        for batch in batches:
-            watermarks.extend((offset + place, time_ms) for place, time_ms in batch.watermarks)
-            offset += len(batch)
     return RecordBatch(
         rows,
         columns,
         joined_timestamps(batches),
         keys,
         first.type_info,
-        tuple(watermarks),
+        joined_watermarks(batches),
         _joined_numbers(batches),
         all([batch.private for batch in batches]),
         changelog,
     )
 
 
+def joined_watermarks(batches: Sequence[Any]) -> Watermarks:
+    """Return the watermarks of batches, with their offsets in the concatenation of the batches."""
+    watermarks: list[tuple[int, int]] = []
+    if any([batch.watermarks for batch in batches]):
+        offset = 0
+        for batch in batches:
+            watermarks += [(offset + place, time_ms) for place, time_ms in batch.watermarks]
+            offset += len(batch)
+    return tuple(watermarks)
+
+
 def _joined_columns(parts: Sequence[pa.RecordBatch]) -> pa.RecordBatch:
     import pyarrow as pa
 
-    (columns,) = pa.Table.from_batches(parts).combine_chunks().to_batches()
-    return columns
+    return pa.concat_batches(parts)
 
 
 def _joined_numbers(batches: Sequence[RecordBatch]) -> KeyIds | None:

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import inf
+from operator import attrgetter
 from typing import Any
 
 from flowyarn.datastream.operator_specs import OperatorBlob
@@ -40,6 +41,10 @@ from flowyarn_engine.state.snapshot import Piece
 #: The initial number of records that are converted from Arrow columns to rows at once. The task
 #: adjusts the number at run time. More rows would not fit in the CPU cache.
 PIECE_ROWS = 1024
+
+# The task reads these flags of all operators several times per batch.
+_SUSPENDED, _WAITING = attrgetter("suspended"), attrgetter("waiting")
+_FULL, _AWAITS_FLUSH = attrgetter("full"), attrgetter("awaits_flush")
 
 #: Creates an operator's context from its descriptor and blob.
 ContextFactory = Callable[[OperatorDescriptor, OperatorBlob], OperatorContext]
@@ -100,6 +105,11 @@ class Chain:
         for node, context in zip(self._nodes, contexts, strict=True):
             node.operator.setup(context, node.output)
         self._head = self._nodes[0]
+        self._operators = [node.operator for node in self._nodes]
+        self._sorts_input = contexts[0].batch
+        head = self._head.operator
+        #: The head operator if it is a source, otherwise None.
+        self.source: SourceOperator[Any] | None = head if isinstance(head, SourceOperator) else None
         self._limiting = [node for node in self._nodes if node.operator.rows_limit < inf]
         #: The functions that could delay a barrier if all records of a batch reached them.
         self._surging = [node for node in self._nodes[1:] if _may_delay_barriers(node.operator)]
@@ -115,12 +125,6 @@ class Chain:
         return {node.id: node.operator for node in self._nodes}
 
     @property
-    def source(self) -> SourceOperator[Any] | None:
-        """The head operator if it is a source, otherwise None."""
-        head = self._head.operator
-        return head if isinstance(head, SourceOperator) else None
-
-    @property
     def failed_operator(self) -> str | None:
         """The name of the operator in which the first exception was raised."""
         return self._blamed.name if self._blamed is not None else None
@@ -133,12 +137,14 @@ class Chain:
     @property
     def suspended(self) -> bool:
         """Whether any operator has unfinished work, which `resume` must complete first."""
-        return any([node.stuck for node in self._nodes])
+        if self._sorts_input:
+            return any([node.stuck for node in self._nodes])
+        return any(map(_SUSPENDED, self._operators)) or any(map(_WAITING, self._nodes))
 
     @property
     def awaits_flush(self) -> bool:
         """Whether any operator holds back output until the current burst of input has ended."""
-        return any([node.operator.awaits_flush for node in self._nodes])
+        return any(map(_AWAITS_FLUSH, self._operators))
 
     @property
     def paused_inputs(self) -> frozenset[int]:
@@ -179,9 +185,7 @@ class Chain:
 
     def available(self) -> bool:
         """Return whether every output edge and every operator can accept more records."""
-        if any([node.operator.full for node in self._nodes]) and any(
-            [node.full for node in self._nodes]
-        ):
+        if any(map(_FULL, self._operators)) and any(map(_FULL, self._nodes)):
             return False
         return all([partition.available() for partition in self._partitions])
 

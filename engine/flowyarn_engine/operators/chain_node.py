@@ -207,6 +207,8 @@ class ChainNode(Target):
         #: Whether `feed` measures the operator's speed, and the latest result.
         self.is_timed = False
         self._rows_per_ms = 0.0
+        #: The last type of a columnar batch that had only plain records.
+        self._plain_type: object = None
 
     @property
     def is_slow(self) -> bool:
@@ -304,7 +306,7 @@ class ChainNode(Target):
     def feed(self, batch: RecordBatch, input_index: int) -> None:
         """Pass a batch to the operator, or buffer it for sorting."""
         self.records_in += len(batch)
-        if self.operator.assumes_plain_records and not _is_plain(batch):
+        if self.operator.assumes_plain_records and not self._is_plain(batch):
             self.guard(self.operator.start_copying)
         if not (batch.private or self.operator.only_reads):
             batch = batch.own_records(self.operator.takes_columns)
@@ -324,6 +326,14 @@ class ChainNode(Target):
         self.guard(self.operator.process_batch, batch, input_index)
         elapsed_ms = monotonic_ms() - started_ms
         self._rows_per_ms = len(batch) / elapsed_ms if elapsed_ms else inf
+
+    def _is_plain(self, batch: RecordBatch) -> bool:
+        """Return whether a batch has only plain records, without converting columns to rows."""
+        if batch.has_rows or batch.type_info is None:
+            return all_plain(batch.rows())
+        if batch.type_info is not self._plain_type and not holds_objects(batch.type_info):
+            self._plain_type = batch.type_info
+        return batch.type_info is self._plain_type
 
     def take_watermark(self, timestamp_ms: int) -> None:
         if self.stuck:
@@ -372,10 +382,3 @@ class ChainNode(Target):
         piece = self.guard(order.step, self.chain.piece_rows)
         if piece is not None:
             self.guard(self.operator.process_sorted, *piece)
-
-
-def _is_plain(batch: RecordBatch) -> bool:
-    """Return whether a batch has only plain records, without converting columns to rows."""
-    if batch.has_rows or batch.type_info is None:
-        return all_plain(batch.rows())
-    return not holds_objects(batch.type_info)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from itertools import groupby
+from itertools import groupby, pairwise
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
@@ -39,7 +39,9 @@ if TYPE_CHECKING:
 #: The time in which held records should be processed. It delays the results of the next window.
 _HELD_FLUSH_MS: Final = 25
 #: The maximum time for which records are held. It delays errors and the count of late records.
-_HOLD_MS: Final = 1_000
+_HOLD_MS: Final = 5_000
+#: Converting this many records to rows costs less than a call of the function.
+_CONVERTED_ROWS_MAX: Final = 128
 
 #: Records, and the time that had been reached when they arrived.
 Arrival = tuple[RecordBatch, int]
@@ -255,6 +257,7 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
         if (partials := self._function.partials) is not None:
             batches = partials.aligned([batch for batch, _ in arrivals])
             arrivals = list(zip(batches, [time_ms for _, time_ms in arrivals], strict=True))
+        _unify_representations([batch for batch, _ in arrivals])
         for _, run in groupby(arrivals, lambda arrival: _representation(arrival[0])):
             # The times are attached as watermarks, which stay aligned when a batch is sliced.
             parts = [
@@ -267,6 +270,17 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
                 times_ms = ((0, last_ms), *batch.watermarks)
                 last_ms = times_ms[-1][1]
                 yield from self._function.process_batch(side, batch, times_ms)
+
+
+def _unify_representations(batches: list[RecordBatch]) -> None:
+    """Convert small batches to rows if rows and columns alternate.
+
+    Each producer chooses the form by its number of records, and each change of form costs a call.
+    """
+    if sum([first.has_rows != second.has_rows for first, second in pairwise(batches)]) > 1:
+        for batch in batches:
+            if len(batch) <= _CONVERTED_ROWS_MAX:
+                batch.rows()
 
 
 def _representation(batch: RecordBatch) -> object:

@@ -8,10 +8,10 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.fields import FieldPath, FieldsRead
-from flowyarn.common.typeinfo import RowTypeInfo, Types
+from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
 from flowyarn.datastream.operator_specs import CalcSpec
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import RecordBatch, columns_or_changelog
+from flowyarn.records.batch import COLUMN_ROWS_MIN, RecordBatch, columns_or_changelog
 from flowyarn_engine.operators.chain_node import ChainOutput
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.operator import (
@@ -27,10 +27,6 @@ if TYPE_CHECKING:
 _EPOCH: Final = datetime(1970, 1, 1)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 
-#: Smaller batches are processed row by row, which is just as fast for them. The limit is low,
-#: because the exchanges and stateful operators downstream are slower for rows too.
-_COLUMN_ROWS_MIN: Final = 16
-
 
 @implements(CalcSpec)
 class CalcOperator(Operator[CalcSpec]):
@@ -40,6 +36,9 @@ class CalcOperator(Operator[CalcSpec]):
         super().__init__(spec)
         self._calculation = spec.calculation
         self._functions = CalledFunctions()
+        #: The last input and result type of `_as_tuples`. A type object caches its converters.
+        self._row_type: TypeInformation | None = None
+        self._tuple_type: TypeInformation | None = None
         # Otherwise, the positions of embedded watermarks in the output would be unknown.
         self.handles_watermarks = spec.calculation.is_one_to_one
 
@@ -79,11 +78,20 @@ class CalcOperator(Operator[CalcSpec]):
         if self.spec.reads_row_kinds:
             batch = _with_row_kinds(batch)
         if batch.has_columns and not batch.has_rows:
-            if len(batch) >= _COLUMN_ROWS_MIN and self._calculation.knows_columns:
+            if len(batch) >= COLUMN_ROWS_MIN and self._calculation.knows_columns:
                 result = self._by_columns(batch)
             if result is None:
-                batch = _as_tuples(batch)
+                batch = self._as_tuples(batch)
         self.output.emit(self._by_rows(batch) if result is None else result)
+
+    def _as_tuples(self, batch: RecordBatch) -> RecordBatch:
+        """Retype a columnar batch so that its rows are tuples, which are cheaper than Rows."""
+        row_type = batch.type_info
+        if not isinstance(row_type, RowTypeInfo):
+            return batch.with_records(None, batch.columns(), row_type)
+        if row_type is not self._row_type:
+            self._row_type, self._tuple_type = row_type, Types.TUPLE(row_type.get_field_types())
+        return batch.with_records(None, batch.columns(), self._tuple_type)
 
     def _by_rows(self, batch: RecordBatch) -> RecordBatch:
         calculation, time_field = self._calculation, self.spec.time_field
@@ -132,15 +140,6 @@ def _with_row_kinds(batch: RecordBatch) -> RecordBatch:
     assert isinstance(batch.type_info, RowTypeInfo), "only Rows have row kinds"
     kind = Types.TUPLE([*batch.type_info.get_field_types(), Types.BYTE()])
     return batch.with_records(None, batch.changelog(), kind)
-
-
-def _as_tuples(batch: RecordBatch) -> RecordBatch:
-    """Retype a columnar batch so that its rows are tuples, which are faster to create than Rows."""
-    kind = batch.type_info
-    if isinstance(kind, RowTypeInfo):
-        kind = Types.TUPLE(kind.get_field_types())
-    assert kind is not None, "a columnar batch must have a type"
-    return batch.with_records(None, batch.columns(), kind)
 
 
 def _times_of_rows(rows: Sequence[Any], field: int) -> array[int]:

@@ -254,6 +254,8 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
                 self._rests = may_rest and reader.has_caught_up()
             if self._rests:
                 self._end_burst()
+                if self._pacer.waits():
+                    return PollStatus.NOTHING
         return status
 
     def _read(self, reader: SourceReader[Any], max_rows: int) -> str:

@@ -10,9 +10,9 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from flowyarn.common.time import NO_TIMESTAMP
-from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, Types
+from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation, Types
 from flowyarn.common.watermark_strategy import BatchTimestampExtractor
-from flowyarn.records.batch import RecordBatch
+from flowyarn.records.batch import COLUMN_ROWS_MIN, RecordBatch
 from flowyarn.table.functions.temporal import EPOCH, MILLISECOND
 from flowyarn.table.plan.expressions import Expression, Reference, rewrite
 from flowyarn.table.runtime.evaluation.calculation import Calculation
@@ -59,6 +59,11 @@ class RowTimes(BatchTimestampExtractor):
 
         return Calculation(None, (rewrite(self.time, change),), self.zone, conforms=True)
 
+    @cached_property
+    def _narrowed_type(self) -> list[TypeInformation]:
+        """The last input and result type of `_narrowed_rows`. A type caches its converters."""
+        return []
+
     @property
     def fields(self) -> frozenset[int | tuple[int, ...]]:  # type: ignore[override]
         """The paths of the fields that the expression reads."""
@@ -74,7 +79,7 @@ class RowTimes(BatchTimestampExtractor):
         if batch.has_rows:
             return _milliseconds(self._calculation.project(batch.rows()))
         columns = batch.changelog() if batch.has_changelog else batch.columns()
-        if self._calculation.knows_columns:
+        if len(batch) >= COLUMN_ROWS_MIN and self._calculation.knows_columns:
             from flowyarn.records.arrow import milliseconds_of
 
             computed = self._calculation.of_columns(columns)
@@ -96,11 +101,10 @@ class RowTimes(BatchTimestampExtractor):
         assert isinstance(type_info, RowTypeInfo | TupleTypeInfo), (
             "a table source must produce rows or tuples"
         )
-        types = type_info.get_field_types()
-        return rows_from_columns(
-            columns.select(self._column_indices),
-            Types.TUPLE([types[index] for index in self._column_indices]),
-        )
+        types, cached = type_info.get_field_types(), self._narrowed_type
+        if not cached or cached[0] is not type_info:
+            cached[:] = type_info, Types.TUPLE([types[index] for index in self._column_indices])
+        return rows_from_columns(columns.select(self._column_indices), cached[1])
 
 
 def _milliseconds(rows: Sequence[Any]) -> array[int]:

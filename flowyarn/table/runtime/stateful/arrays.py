@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import cache
 from typing import Any, Final
 
 import numpy as np
@@ -20,6 +19,12 @@ Flags = npt.NDArray[np.bool_]
 
 _BOOLEAN: Final = pa.bool_()
 _INT64: Final = pa.int64()
+#: The results of `numpy_type` for the most frequent types, by Arrow type ID.
+_NUMPY_TYPES: Final[dict[int, np.dtype[Any]]] = {
+    _INT64.id: np.dtype("<i8"),
+    pa.int8().id: np.dtype("<i1"),
+    pa.timestamp("us").id: np.dtype("<i8"),
+}
 #: `Array.take` adds a Python wrapper and a dispatching function, which dominate small batches.
 _ARRAY_TAKE: Final = pc.get_function("array_take")
 
@@ -36,12 +41,10 @@ def numbers(column: pa.Array) -> npt.NDArray[Any]:
 
 def numpy_type(column_type: pa.DataType) -> np.dtype[Any]:
     """Return the NumPy type with the memory layout of a fixed-width Arrow type."""
-    return _numpy_type(column_type.bit_width // 8, pa.types.is_floating(column_type))
-
-
-@cache
-def _numpy_type(width: int, is_float: bool) -> np.dtype[Any]:
-    if is_float:
+    if (dtype := _NUMPY_TYPES.get(column_type.id)) is not None:
+        return dtype
+    width = column_type.bit_width // 8
+    if pa.types.is_floating(column_type):
         return np.dtype(f"<f{width}")
     return np.dtype("?" if not width else f"<i{width}" if width <= 8 else f"V{width}")
 
@@ -83,11 +86,18 @@ def non_null(columns: Sequence[pa.Array], length: int) -> Flags:
 
 def take(columns: Sequence[pa.Array], indices: npt.NDArray[Any]) -> list[pa.Array]:
     """Return the rows at `indices`. The index -1 produces NULLs."""
-    if not columns:
-        return []
+    if not columns or _selects_all(indices, max(map(len, columns))):
+        return list(columns)
     is_padded = len(indices) and indices.min() < 0
     positions = column_of(indices, valid=indices >= 0 if is_padded else None)
     return [_ARRAY_TAKE.call([column, positions]) for column in columns]
+
+
+def _selects_all(indices: npt.NDArray[Any], length: int) -> bool:
+    """Return whether the indices are `range(length)`, as is usual if a batch has distinct keys."""
+    if not length or len(indices) != length or indices[-1] != length - 1:
+        return False
+    return indices.tobytes() == np.arange(length, dtype=indices.dtype).tobytes()
 
 
 def group_ids(columns: Sequence[pa.Array], length: int) -> tuple[Ints, Ints]:

@@ -309,6 +309,7 @@ class Layout(Packer):
         names = [data_type.name for data_type in types]
         if types and not any(map(is_opaque, types)) and "INTERVAL_DAY_TIME" not in names:
             self._schema = arrow_schema(self._record_type)
+            self._record_types = self._schema.types  # pyarrow creates the list on each access
 
     def changelog(self, batch: RecordBatch) -> Changelog:
         """Convert a non-empty batch of records."""
@@ -326,7 +327,7 @@ class Layout(Packer):
         if self._schema is None or not batch.has_columns:
             return None
         try:
-            columns = list(map(converted, batch.columns().columns, self._schema.types))
+            columns = list(map(converted, batch.columns().columns, self._record_types))
         except (pa.ArrowException, ArithmeticError, TypeError, ValueError):
             return None
         return [part.view(_BINARY) if part.type == _STRING else part for part in columns]
@@ -338,7 +339,7 @@ class Layout(Packer):
             try:
                 columns = [
                     column if column.type == kind else _cast(column, kind)
-                    for column, kind in zip(changelog.columns, self._schema.types, strict=False)
+                    for column, kind in zip(changelog.columns, self._record_types, strict=False)
                 ]
             except pa.ArrowInvalid:
                 pass  # a string is not valid UTF-8

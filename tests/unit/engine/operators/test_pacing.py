@@ -447,7 +447,7 @@ def test_watermarks_pass_held_records() -> None:
         pipeline.advance(20)
         assert sum(sizes) == 1
         assert pipeline.clock.now_ms() - pipeline.chains[-1].output_watermark()[0] < 50
-        pipeline.advance(500)
+        pipeline.advance(4_500)
         assert sum(sizes) == 100
 
 

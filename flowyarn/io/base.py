@@ -538,8 +538,8 @@ class Source(ABC):
     #: offsets, no replication slots. `flow rehearse` rejects other sources, unless they override
     #: `bounded_replay` or are named with `--allow`.
     side_effect_free: bool = False
-    #: Whether `SourceReader.poll_next` might wait for an external system. If not, a SQL join runs
-    #: on one thread with this source and its other input, which saves CPU time.
+    #: Whether `SourceReader.poll_next` might wait for an external system. If not, the source may
+    #: share a thread with other branches of the job, which saves CPU time.
     may_block: bool = True
     #: The large libraries that the enumerator loads. See `Sink.coordinator_libraries`.
     coordinator_libraries: tuple[tuple[str, int], ...] = ()

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from flowyarn.datastream.operator_specs import (
     BatchFunctionSpec,
     CalcSpec,
+    DelayWatermarksSpec,
+    DiscardSpec,
     OperatorSpec,
     SourceSpec,
     TimestampsAndWatermarksSpec,
@@ -24,7 +26,8 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
 
     A vertex joins its producer's pipeline if it has exactly one producer and is that producer's
     only consumer. In streaming mode, a vectorized query operator with several producers also takes
-    over each pipeline that cannot block and has no other consumer.
+    over each pipeline that cannot block and has no other consumer. Finally, all streaming pipelines
+    that cannot block become one.
     """
     producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
     consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
@@ -43,12 +46,16 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
             pipelines = {key: number if old in merged else old for key, old in pipelines.items()}
         if any(_may_block(operator.node.transformation.spec) for operator in chain.operators):
             blocking.add(pipelines[vertex.id])
+    shared = set() if graph.batch else set(pipelines.values()) - blocking
     for vertex in graph.vertices:
-        vertex.pipeline = pipelines[vertex.id]
+        number = pipelines[vertex.id]
+        vertex.pipeline = min(shared) if number in shared else number
 
 
 def _may_block(spec: OperatorSpec) -> bool:
     """Return whether an operator may wait for an external system."""
+    if isinstance(spec, DiscardSpec | DelayWatermarksSpec):
+        return False
     if isinstance(spec, SourceSpec) and spec.source.may_block:
         return True
     if isinstance(spec, SourceSpec | TimestampsAndWatermarksSpec):

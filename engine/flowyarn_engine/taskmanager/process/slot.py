@@ -2,8 +2,8 @@
 
 The slot uses one thread per *pipeline*, a linear sequence of tasks in which each task is the only
 consumer of its predecessor. New pipelines start where streams branch or merge
-(`graph/pipelines.py`), except for inputs of a SQL join that cannot block. The first pipeline runs
-on the main thread, so a linear job needs no other task thread.
+(`graph/pipelines.py`). Tasks that cannot block form larger pipelines. The first pipeline runs on
+the main thread, so a linear job needs no other task thread.
 
 Pipelines have separate threads because a function that waits for a web service or a database blocks
 every task on its thread. Within a pipeline, a task has no work other than its predecessor's output.

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 import pytest
@@ -46,3 +47,23 @@ def test_join_shares_its_thread_with_inputs_that_cannot_block(right: str, thread
     t_env.to_changelog_stream(joined).print()
     graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
     assert len({vertex.pipeline for vertex in graph.vertices}) == threads
+
+
+def test_pipelines_share_a_thread_unless_they_can_block() -> None:
+    env = StreamExecutionEnvironment.get_execution_environment()
+    t_env = StreamTableEnvironment.create(env)
+    t_env.create_temporary_function("fetched", udf(lambda n: n, result_type=DataTypes.INT()))
+    for sink in ("blackhole", "print"):
+        t_env.execute_sql(f"CREATE TABLE `{sink}` (id INT) WITH ('connector' = '{sink}')")
+    inserts = t_env.create_statement_set()
+    queries = [("blackhole", "id")] * 3 + [("blackhole", "fetched(id)")] * 2 + [("print", "id")]
+    for number, (sink, value) in enumerate(queries):
+        t_env.execute_sql(
+            f"CREATE TABLE t{number} (id INT) WITH ('connector' = 'kafka', 'topic' = 't{number}', "
+            "'properties.bootstrap.servers' = 'localhost:1', 'format' = 'json', "
+            "'scan.startup.mode' = 'earliest-offset')"
+        )
+        inserts.add_insert_sql(f"INSERT INTO `{sink}` SELECT {value} FROM t{number} GROUP BY id")
+    inserts.attach_as_datastream()
+    graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
+    assert sorted(Counter(vertex.pipeline for vertex in graph.vertices).values()) == [2, 2, 2, 6]

@@ -17,7 +17,7 @@ from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network.batch_buffer import approximate_bytes
 from flowyarn_engine.network.buffer_debloater import BufferDebloater
-from flowyarn_engine.network.elements import Element
+from flowyarn_engine.network.elements import Batch, Element, PackedBatch
 
 #: The maximum number of rows queued in a channel between two subtasks of the same slot. This is one
 #: full batch, so the rows are still in the CPU cache when they are consumed. More rows would
@@ -190,7 +190,7 @@ class OutputChannel:
                 self.on_withdrawn()
 
     def _send(self, sink: Sink, outgoing: Outgoing) -> bool:
-        if type(outgoing.element) is RecordBatch:
+        if isinstance(outgoing.element, Batch):
             self._has_sent_records = True
         takes_more = sink.send(outgoing)
         self.bytes_out = sink.bytes_out
@@ -278,6 +278,8 @@ class LocalChannel:
             size = outgoing.size or approximate_bytes(element)
             records = len(element)
             rows = records if element.has_rows else 0
+        elif isinstance(element, PackedBatch):
+            records, size = element.length, len(element.payload)
         with self._lock:
             self._queue.append((element, records, rows, size))
             self._records += records

@@ -18,6 +18,8 @@ flag is set. Every part except the last is a multiple of 8 bytes:
     key IDs (flag): One int32 per record, padded to 8 bytes.
     buffers (flag): A count and the sizes as int64, then the buffers, each padded to 8 bytes.
     data: A pickle, an Arrow IPC message, or (flag DICTIONARIES) part of an Arrow IPC stream.
+
+A PACKED frame has only the watermarks, followed by the payload of a `PackedBatch`.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ import pickle
 import struct
 from array import array
 from functools import lru_cache
+from itertools import starmap
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.types import Row, packed
@@ -36,10 +39,12 @@ from flowyarn.system.cloudpickle_io import dumps, loads, pickled_plain
 from flowyarn_engine.network.batch_buffer import ROWS_FULL, approximate_bytes, arrow_data
 from flowyarn_engine.network.elements import (
     Barrier,
+    Batch,
     ControlElement,
     Element,
     EndOfData,
     EndOfInput,
+    PackedBatch,
     StreamStatus,
     Watermark,
 )
@@ -52,7 +57,7 @@ if TYPE_CHECKING:
 
 #: The header of a frame: version, kind, flags, channel, length of the payload, number of records.
 HEADER: Final = struct.Struct("<BBHIII")
-VERSION: Final = 2
+VERSION: Final = 3
 
 #: The maximum payload size. A single record may be this large.
 PAYLOAD_BYTES_MAX: Final = 1 << 30
@@ -85,7 +90,8 @@ WATERMARK: Final = 6
 STATUS: Final = 7
 BARRIER: Final = 8
 END_OF_DATA: Final = 9
-END: Final = 10
+PACKED: Final = 10
+END: Final = 11
 # Control frames between the two ends of a channel. The consumer sends REQUEST to open the channel,
 # GRANT to grant credit and RELEASE to release the channel. The producer sends FAIL to report an
 # error.
@@ -116,6 +122,7 @@ WHOLE: Final = 4  # in BARRIER: the snapshot must be complete, not incremental
 NATIVE: Final = 8  # in BARRIER: the savepoint is native
 
 _LONG = struct.Struct("<q")
+_WATERMARK = struct.Struct("<qq")  # the offset in a batch, and the timestamp
 _BARRIER = struct.Struct("<qqq")
 _PADDING: Final = bytes(8)
 _PICKLER: Final = extension("pickler")
@@ -170,31 +177,34 @@ class Encoder:
         Raises:
             SerializationError: If a record cannot be pickled or is too large.
         """
-        if not isinstance(element, RecordBatch):
+        if not isinstance(element, Batch):
             return [encode_control(element)]
         frames = self._encode_type(element)
+        if isinstance(element, PackedBatch):
+            self._encode_schema(element.schema, frames)
+            return [*frames, encode_packed(element)]
         if element.key_numbers is not None and element.key_numbers.key_index is not self._index:
             self._index = element.key_numbers.key_index
             frames.append(frame(INDEX))
         columnar = (element.has_columns or element.has_changelog) and element.keys is None
         if columnar:
-            schema = arrow_data(element).schema
-            if self._schema is None or not self._schema.equals(schema):
-                self._schema = schema
-                self._new_schema(schema, frames)
+            self._encode_schema(arrow_data(element).schema, frames)
             if self._stream is not None:
                 return frames + [self._encode_stream(piece) for piece in split_batch(element)]
         if cache:
             return frames + cache
         encode = encode_columns if columnar else encode_rows
-        batch_frames = [encode(piece) for piece in split_batch(element, size)]
+        batch_frames = list(map(encode, split_batch(element, size)))
         if cache is not None:
             cache.extend(batch_frames)
         return frames + batch_frames
 
-    def _new_schema(self, schema: pa.Schema, frames: list[Frame]) -> None:
+    def _encode_schema(self, schema: pa.Schema, frames: list[Frame]) -> None:
+        if self._schema is not None and self._schema.equals(schema):
+            return
         from flowyarn_engine.network.dictionaries import DictionaryWriter, has_dictionaries
 
+        self._schema = schema
         self._stream = DictionaryWriter() if has_dictionaries(schema) else None
         if self._stream is None:
             frames.append(frame(SCHEMA, memoryview(schema.serialize())))
@@ -206,7 +216,7 @@ class Encoder:
         flags |= DICTIONARIES | STREAM_BEGINS * begins
         return _checked(frame(COLUMNS, *parts, *chunks, flags=flags, count=len(batch)))
 
-    def _encode_type(self, batch: RecordBatch) -> list[Frame]:
+    def _encode_type(self, batch: Batch) -> list[Frame]:
         if batch.type_info is self._type or batch.type_info == self._type:
             return []
         self._type = batch.type_info
@@ -313,6 +323,18 @@ def encode_columns(batch: RecordBatch) -> Frame:
     return _checked(frame(COLUMNS, *parts, message, flags=flags, count=len(batch)))
 
 
+def encode_packed(batch: PackedBatch) -> Frame:
+    """Encode a packed batch as one frame, which does not include the schema."""
+    flags, payload = (
+        ROW_KINDS * batch.has_changelog | TIMESTAMPS * batch.has_timestamps,
+        batch.payload,
+    )
+    if batch.watermarks:
+        flags, payload = flags | MARKS, _encode_watermarks(batch.watermarks) + payload
+    return Frame(PACKED, flags, batch.length, (payload,), len(payload))
+
+
+@lru_cache(maxsize=8)  # all channels send the same element
 def encode_control(element: ControlElement) -> Frame:
     """Encode a control element as a frame."""
     match element:
@@ -339,11 +361,12 @@ def _encode_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
         parts.append(memoryview(batch.timestamps).cast("B"))
     if batch.watermarks:
         flags |= MARKS
-        flat = array("q", [len(batch.watermarks)])
-        for watermark in batch.watermarks:
-            flat.extend(watermark)
-        parts.append(flat.tobytes())
+        parts.append(_encode_watermarks(batch.watermarks))
     return flags, parts
+
+
+def _encode_watermarks(watermarks: Watermarks) -> bytes:
+    return b"".join([_LONG.pack(len(watermarks)), *starmap(_WATERMARK.pack, watermarks)])
 
 
 def _encode_column_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
@@ -403,6 +426,10 @@ class Decoder:
             return self._rows(flags, count, memoryview(payload))
         if kind == COLUMNS:
             return self._columns(flags, count, memoryview(payload))
+        if kind == PACKED:
+            _, watermarks, view = _decode_metadata(flags & MARKS, count, memoryview(payload))
+            form = self._schema, self._type, bool(flags & ROW_KINDS), bool(flags & TIMESTAMPS)
+            return PackedBatch(*form, count, view, watermarks)
         if kind == SCHEMA:
             import pyarrow as pa
 
@@ -485,9 +512,8 @@ def _decode_metadata(
         timestamps = array("q", bytes(view[: 8 * count]))
         view = view[8 * count :]
     if flags & MARKS:
-        flat = _longs(view, 1, 2 * view[:8].cast("q")[0])
-        watermarks = tuple(zip(flat[::2], flat[1::2], strict=True))
-        view = view[8 + 8 * len(flat) :]
+        end = _LONG.size + _WATERMARK.size * _LONG.unpack_from(view)[0]
+        watermarks, view = tuple(_WATERMARK.iter_unpack(view[_LONG.size : end])), view[end:]
     return timestamps, watermarks, view
 
 

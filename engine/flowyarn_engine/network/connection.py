@@ -346,7 +346,10 @@ class Connection:
             return
         while outbox and self._open:
             try:
-                sent = self._sock.sendmsg(list(islice(outbox, _BUFFERS_MAX)))
+                if len(outbox) == 1:
+                    sent = self._sock.send(outbox[0])
+                else:
+                    sent = self._sock.sendmsg(list(islice(outbox, _BUFFERS_MAX)))
             except BlockingIOError:
                 break
             except OSError as error:

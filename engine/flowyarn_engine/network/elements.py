@@ -1,6 +1,6 @@
 """Control elements of channels, and the interfaces of the data plane.
 
-A channel carries an ordered sequence of RecordBatch, Watermark, StreamStatus and Barrier elements,
+A channel carries an ordered sequence of batches and Watermark, StreamStatus and Barrier elements,
 terminated by EndOfInput. If the job uses checkpoints, a producer that reaches the end of its data
 first sends EndOfData, and barriers may follow it. A task reads elements from its `InputGate` and
 writes them to its `ResultPartition`s. Neither interface reveals whether the peer is in the same
@@ -12,11 +12,50 @@ This module is independent of sockets and encodings.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import Protocol
+from typing import TYPE_CHECKING, ClassVar, Protocol, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from flowyarn.records.batch import RecordBatch
+from flowyarn.records.batch import RecordBatch, Watermarks
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from flowyarn.common.typeinfo import TypeInformation
+
+
+class PackedBatch(Struct, frozen=True):
+    """A few columnar records, which the consumer decodes together with those of other channels.
+
+    packed_batch.py describes the payload. The other attributes are those of a `RecordBatch`.
+    """
+
+    has_rows: ClassVar[bool] = False
+
+    schema: pa.Schema
+    type_info: TypeInformation | None
+    has_changelog: bool
+    has_timestamps: bool
+    length: int
+    payload: bytes | memoryview
+    watermarks: Watermarks
+
+    def __len__(self) -> int:
+        return self.length
+
+    def with_watermarks(self, watermarks: Watermarks) -> PackedBatch:
+        """Return the same records with other watermarks."""
+        return replace(self, watermarks=watermarks)
+
+    def has_form_of(self, other: PackedBatch) -> bool:
+        """Return whether the two batches can be unpacked together."""
+        return (
+            self.has_changelog == other.has_changelog
+            and self.has_timestamps == other.has_timestamps
+            and (self.type_info is other.type_info or self.type_info == other.type_info)
+            and self.schema.equals(other.schema)
+        )
 
 
 class Watermark(Struct, frozen=True):
@@ -71,7 +110,15 @@ class EndOfInput(Struct, frozen=True):
 
 
 ControlElement = Watermark | StreamStatus | Barrier | EndOfData | EndOfInput
-Element = RecordBatch | ControlElement
+Batch = RecordBatch | PackedBatch
+Element = Batch | ControlElement
+
+B = TypeVar("B", RecordBatch, PackedBatch)
+
+
+def followed_by(batch: B, timestamp_ms: int) -> B:
+    """Return a batch with a further watermark after its last record."""
+    return batch.with_watermarks((*batch.watermarks, (len(batch), timestamp_ms)))
 
 
 class InputGate(Protocol):

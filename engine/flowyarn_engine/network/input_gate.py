@@ -12,10 +12,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 
-from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import InputChannel, ignore
-from flowyarn_engine.network.elements import Element
+from flowyarn_engine.network.elements import Batch, Element
 
 
 class ChannelInputGate:
@@ -83,7 +82,7 @@ class ChannelInputGate:
                 continue
             element = self._channels[channel].take()
             if element is not None:
-                if isinstance(element, RecordBatch):
+                if isinstance(element, Batch):
                     self.records_in += len(element)
                 return channel, element
 

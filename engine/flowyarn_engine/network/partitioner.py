@@ -14,9 +14,11 @@ they belong to a different key selector.
 from __future__ import annotations
 
 import random
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from itertools import accumulate, pairwise
+from math import inf
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -32,10 +34,11 @@ from flowyarn.datastream.transformations import (
     key_function,
 )
 from flowyarn.errors import ProgramError, TypeMismatchError
-from flowyarn.records.batch import KeyIds, RecordBatch
+from flowyarn.records.batch import KeyIds, RecordBatch, Watermarks
 from flowyarn_engine.keys.validation import normalize_record_key
-from flowyarn_engine.network.batch_buffer import ROWS_FULL, arrow_data
-from flowyarn_engine.network.width import WIDE_CHANNELS
+from flowyarn_engine.network.batch_buffer import ROWS_FULL, approximate_bytes, arrow_data
+from flowyarn_engine.network.elements import Batch
+from flowyarn_engine.network.width import VERY_WIDE_CHANNELS, WIDE_CHANNELS
 
 if TYPE_CHECKING:
     import numpy as np
@@ -47,7 +50,12 @@ if TYPE_CHECKING:
 _OTHER: Final = bytes([1, *bytes(255)])
 
 #: A channel index and the non-empty sub-batch of records that is routed to that channel.
-Share = tuple[int, RecordBatch]
+Share = tuple[int, Batch]
+
+#: Packing costs about as much as this many Arrow frames.
+_PACKED_SHARES_MIN: Final = 12
+#: Packing copies the records several times, so larger shares are sent as Arrow frames.
+_PACKED_ROWS_MAX, _PACKED_BYTES_MAX = 192, 16 << 10
 
 
 class Partitioner(Protocol):
@@ -56,8 +64,9 @@ class Partitioner(Protocol):
     def split(self, batch: RecordBatch) -> Sequence[Share]:
         """Split a non-empty batch into one sub-batch per target channel.
 
-        Each sub-batch carries the watermarks of the original batch. Channels that receive no
-        records are omitted, so the caller must send the watermarks to those channels.
+        Each sub-batch carries the latest watermark before each of its records, and the last
+        watermark of the batch. Channels that receive no records are omitted, so the caller must
+        send the last watermark to those channels.
         """
         ...
 
@@ -167,14 +176,10 @@ class RoundRobinPartitioner:
         self._next = (first + length) % count
         turns = [((first + i) % count, i) for i in range(min(count, length))]
         if batch.has_rows:
-            return [(channel, batch.take(range(i, length, count))) for channel, i in turns]
-        shares: list[Share] = []
-        offset = 0
-        for channel, i in turns:
-            size = len(range(i, length, count))
-            shares.append((channel, batch.take(range(offset, offset + size))))
-            offset += size
-        return shares
+            return _cut_rows(batch, [(channel, range(i, length, count)) for channel, i in turns])
+        bounds = [0, *accumulate([len(range(i, length, count)) for _, i in turns])]
+        parts = _cut_columns(batch, range(length), bounds, count)
+        return [(channel, part) for (channel, _), part in zip(turns, parts, strict=True)]
 
 
 class ShufflePartitioner:
@@ -427,7 +432,18 @@ def split_rows(batch: RecordBatch, targets: Sequence[int], num_channels: int) ->
     appends = [channel_indices.append for channel_indices in indices]
     for index, target in enumerate(targets):
         appends[target](index)
-    return [(channel, batch.take(indices[channel])) for channel in used]
+    return _cut_rows(batch, [(channel, indices[channel]) for channel in used])
+
+
+def _cut_rows(batch: RecordBatch, parts: Sequence[tuple[int, Sequence[int]]]) -> Sequence[Share]:
+    """Return each channel with the rows at its indices."""
+    take = batch.with_watermarks().take
+    if not batch.watermarks:
+        return [(channel, take(indices)) for channel, indices in parts]
+    return [
+        (channel, take(indices).with_watermarks(_watermarks_of(batch, indices)))
+        for channel, indices in parts
+    ]
 
 
 def split_columns(
@@ -449,23 +465,47 @@ def split_columns(
     # would take time proportional to the number of channels.
     dtype = np.uint16 if num_channels <= 1 << 16 else np.int64
     order = targets.astype(dtype).argsort(kind="stable")
-    ends = counts.cumsum().tolist()
-    watermarks, ordered = batch.watermarks, batch.with_watermarks().take(order)
-    shares: list[Share] = []
-    start = 0
-    for channel in used:
-        end = ends[channel]
-        share = ordered.take(range(start, end))
-        if watermarks:
-            positions = order[start:end]
-            share = share.with_watermarks(
-                tuple(
-                    [
-                        (bisect_left(positions, position), time_ms)
-                        for position, time_ms in watermarks
-                    ]
-                )
-            )
-        shares.append((channel, share))
-        start = end
-    return shares
+    bounds = [0, *counts[used].cumsum().tolist()]
+    return list(zip(used, _cut_columns(batch, order, bounds, num_channels), strict=True))
+
+
+def _cut_columns(
+    batch: RecordBatch, order: range | np.ndarray, bounds: list[int], num_channels: int
+) -> Sequence[Batch]:
+    """Arrange the records of a columnar batch in `order`, and cut the result at `bounds`."""
+    ordered, parts = batch.with_watermarks().take(order), len(bounds) - 1
+    watermarks: list[Watermarks] = [()] * parts
+    if batch.watermarks:
+        indices = order if isinstance(order, range) else order.data  # yields Python ints
+        watermarks = [_watermarks_of(batch, indices[start:end]) for start, end in pairwise(bounds)]
+    if (
+        num_channels > VERY_WIDE_CHANNELS
+        and parts >= _PACKED_SHARES_MIN
+        and len(batch) <= _PACKED_ROWS_MAX * parts
+        and approximate_bytes(ordered) <= _PACKED_BYTES_MAX * parts
+    ):
+        from flowyarn_engine.network.packed_batch import can_pack, pack
+
+        if (types := arrow_data(ordered).schema.types) and all(map(can_pack, types)):
+            return pack(ordered, bounds, watermarks)
+    return [
+        ordered.take(range(start, end)).with_watermarks(part_watermarks)
+        for (start, end), part_watermarks in zip(pairwise(bounds), watermarks, strict=True)
+    ]
+
+
+def _watermarks_of(batch: RecordBatch, indices: Sequence[int]) -> Watermarks:
+    """Return the watermarks for the records at ascending indices.
+
+    Of several watermarks without one of these records in between, only the last one remains. The
+    time for all channels therefore grows with the records, and not with watermarks times channels.
+
+    >>> batch = RecordBatch.from_rows([*"abcd"]).with_watermarks(((1, 10), (2, 20), (3, 30)))
+    >>> _watermarks_of(batch, [0, 2])
+    ((1, 20), (2, 30))
+    """
+    watermarks: Sequence[tuple[int, int]] = batch.watermarks
+    if len(watermarks) > 4 * len(indices):
+        counts = [bisect_right(watermarks, (index, inf)) for index in indices]
+        watermarks = [*[watermarks[count - 1] for count in counts if count], watermarks[-1]]
+    return tuple({bisect_left(indices, offset): time_ms for offset, time_ms in watermarks}.items())

@@ -25,9 +25,15 @@ from flowyarn.system.clock import Clock
 from flowyarn_engine.network.batch_buffer import BatchBuffer, approximate_bytes
 from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.channels import Outgoing, OutputChannel, Sink, ignore
-from flowyarn_engine.network.elements import ControlElement, Element, Watermark
+from flowyarn_engine.network.elements import (
+    ControlElement,
+    Element,
+    PackedBatch,
+    Watermark,
+    followed_by,
+)
 from flowyarn_engine.network.partitioner import BroadcastPartitioner, Partitioner
-from flowyarn_engine.network.width import WIDE_CHANNELS
+from flowyarn_engine.network.width import VERY_WIDE_CHANNELS, WIDE_CHANNELS
 
 #: Full batches of rows are held back until they total this many rows, and are then sent in one
 #: write. This saves time, because a write that wakes the receiver takes about 0.1 ms regardless of
@@ -109,6 +115,7 @@ class ChannelResultPartition:
         self.by_pace = by_pace
         self._first_rows = FIRST_ROWS * min(1, SPREAD_ROWS / max(num_channels, 1))
         self._rows_max = self._first_rows if by_pace else ROWS_MAX
+        self._is_starting = True
         self._woken: Callable[[], None] = ignore
         lock = RLock()
         self.channels = [
@@ -120,6 +127,7 @@ class ChannelResultPartition:
         self._groups = [self.channels] if broadcasts else [[channel] for channel in self.channels]
         self._buffers = [BatchBuffer() for _ in self._groups]
         self._is_wide = num_channels >= WIDE_CHANNELS
+        self._packs = num_channels > VERY_WIDE_CHANNELS
         #: The records and watermarks that are not partitioned yet.
         self._collected = BatchBuffer()
         #: For each buffer, the number of rows that its channels may still be holding back in order
@@ -150,7 +158,7 @@ class ChannelResultPartition:
             collected.add(batch, ROWS_MAX)
             if collected.rows >= enough_rows or collected.bytes >= COLLECTED_BYTES_MAX:
                 self._distribute_collected()
-        if self._rows_max < ROWS_MAX and self._report_expiry_ms is None:
+        if self._report_expiry_ms is None and (self._rows_max < ROWS_MAX or self._is_wide):
             self._report_expiry_ms = self._now_ms() + BACKPRESSURE_EXPIRY_MS
         if self._waiting or collected:
             self._schedule_flush()
@@ -197,12 +205,13 @@ class ChannelResultPartition:
         if report is not self._handled_report:
             self._handled_report, self._slow, self._report_expiry_ms = report, report[0], None
         elif until_ms is not None and self._now_ms() >= until_ms:
-            self._slow, self._rows_max = None, ROWS_MAX
+            self._slow, self._rows_max = None, self._usual_rows()
+            self._is_starting, self._report_expiry_ms = False, None
         if self._slow is not None:
             # Read the slow consumer's batch size on every call. When the backpressure was reported,
             # that size may still have been an estimate.
             self._rows_max = self._slow.batch_rows
-        elif self._rows_max < ROWS_MAX:
+        elif self._is_starting and self._rows_max < ROWS_MAX:
             # The partition is still starting. Its consumers may have measured their throughput on
             # other inputs, in which case small batches never cause a backpressure report.
             self._rows_max = max(
@@ -213,16 +222,19 @@ class ChannelResultPartition:
 
     def flush(self) -> None:
         """Send the buffered data, unless the buffer timeout is disabled."""
-        if self._timeout_ms != NO_TIMEOUT:
-            self._send_waiting()
+        if self._timeout_ms == NO_TIMEOUT:
+            return
+        self._send_waiting()
+        if period_ms := self._period_ms:
+            # A flush shortly before a multiple of the period replaces the flush at that multiple.
+            early_ms = period_ms // 4
+            left_ms = period_ms + early_ms - (self._clock.now_ms() + early_ms) % period_ms
+            self._rests_until_ms = self._now_ms() + left_ms - 1  # the wall clock rounds down
 
     def pass_on(self) -> None:
         """Send the buffered data of an idle task, unless the current flush period had its flush."""
         if self.awaits_idle:
-            self._send_waiting()
-            if period_ms := self._period_ms:
-                left_ms = period_ms - self._clock.now_ms() % period_ms
-                self._rests_until_ms = self._now_ms() + left_ms - 1  # the wall clock rounds down
+            self.flush()
 
     def next_flush_ms(self) -> float | None:
         """Return the monotonic time in ms at which `flush` is due, or None if none is pending."""
@@ -243,6 +255,17 @@ class ChannelResultPartition:
         for channel in self.channels:
             channel.close(discard=discard)
 
+    def _usual_rows(self) -> float:
+        """Return the batch size without recent backpressure.
+
+        The buffers of many channels could hold seconds of their consumers' work before the first
+        one is full. A wide partition therefore always uses the size that most consumers request.
+        """
+        if not self._is_wide:
+            return ROWS_MAX
+        sizes = sorted([size for channel in self.channels if (size := channel.batch_rows)])
+        return sizes[len(sizes) // 2] if sizes else self._rows_max
+
     def _schedule_flush(self) -> None:
         if self._timeout_ms == 0:
             self._send_waiting()
@@ -260,6 +283,9 @@ class ChannelResultPartition:
             return
         due_ms, awaits_idle = self._due_ms, self.awaits_idle
         batches, watermark = self._collected.take()
+        if watermark is not None and batches and self._packs and not batches[-1].has_rows:
+            # Packed batches are not buffered, so the watermark cannot be added to them later.
+            batches[-1], watermark = followed_by(batches[-1], watermark), None
         for batch in batches:
             self._distribute(batch)
         if watermark is not None:
@@ -267,6 +293,8 @@ class ChannelResultPartition:
         if self._waiting:
             # Sending a full batch may have canceled the flush that the other channels still need.
             self._due_ms, self.awaits_idle = due_ms, awaits_idle
+        else:
+            self._cancel_flush()
 
     def _distribute(self, batch: RecordBatch) -> None:
         """Partition a batch into the buffers of the channels, and send those that are full."""
@@ -275,7 +303,9 @@ class ChannelResultPartition:
         is_scattered = self._is_wide and len(batch) < COLLECTED_ROWS[False] * len(shares)
         row_bytes = approximate_bytes(batch) // len(batch) if is_scattered else 0
         for group, share in shares:
-            if self._buffers[group].add(share, self._rows_max, row_bytes * len(share)):
+            if isinstance(share, PackedBatch):
+                self._send_packed(group, share)
+            elif self._buffers[group].add(share, self._rows_max, row_bytes * len(share)):
                 self._send_full(group, share.has_rows)
             else:
                 self._waiting.add(group)
@@ -301,6 +331,14 @@ class ChannelResultPartition:
                     channel.flush()
         self._cancel_flush()
 
+    def _send_packed(self, channel: int, share: PackedBatch) -> None:
+        """Send a share at once. Its batch was collected for as long as possible already."""
+        if self._buffers[channel]:
+            self._send(channel, more=True)
+        self._waiting.discard(channel)
+        self._held_rows[channel] = 0
+        self.channels[channel].send(Outgoing(share, False))
+
     def _send_full(self, group: int, has_rows: bool) -> None:
         pending_rows = self._held_rows[group] + self._buffers[group].rows
         if has_rows and pending_rows < ROWS_TOGETHER:
@@ -311,23 +349,24 @@ class ChannelResultPartition:
             self._send(group)
 
     def _send(self, group: int, more: bool = False) -> None:
-        size = self._buffers[group].bytes
-        batches, watermark = self._buffers[group].take()
+        buffer, channels = self._buffers[group], self._groups[group]
+        size, shared = buffer.bytes, len(channels) > 1
+        batches, watermark = buffer.take()
         if not more:
             self._waiting.discard(group)
             self._held_rows[group] = 0
-        channels = self._groups[group]
-        shared = len(channels) > 1
-        elements: list[Element] = [*batches]
-        if watermark is not None and batches:
-            last = batches[-1]
-            elements[-1] = last.with_watermarks((*last.watermarks, (len(last), watermark)))
-        elif watermark is not None:
-            elements.append(Watermark(watermark))
-        for left, element in enumerate(elements, 1 - len(elements)):
-            outgoing = Outgoing(element, shared, more or left < 0, size if len(batches) == 1 else 0)
+        last: Element
+        if watermark is None:
+            last = batches.pop()
+        else:
+            last = followed_by(batches.pop(), watermark) if batches else Watermark(watermark)
+        for batch in batches:
+            outgoing = Outgoing(batch, shared, more=True)
             for channel in channels:
                 channel.send(outgoing)
+        outgoing = Outgoing(last, shared, more, 0 if batches else size)
+        for channel in channels:
+            channel.send(outgoing)
         if not self._waiting and not self._collected:
             self._cancel_flush()
 

@@ -6,6 +6,7 @@ instead of `BlockingIOError`. It also must not be read and written by two thread
 
 from __future__ import annotations
 
+import select
 import socket
 import ssl
 import threading
@@ -37,6 +38,8 @@ class TlsSocket:
             do_handshake_on_connect=False,
         )
         self.family = sock.family
+        self._readable = select.poll()
+        self._readable.register(self._tls, select.POLLIN)
 
     def do_handshake(self) -> None:
         """Continue the TLS handshake, which is complete when this method returns.
@@ -88,9 +91,11 @@ class TlsSocket:
                     if filled:
                         break
                     raise BlockingIOError from None
-                if count == 0:
-                    break
                 filled += count
+                # A short record is usually the last one, and polling costs a quarter of a read
+                # that fails.
+                if count == 0 or (count < _RECORD_BYTES and not self._readable.poll(0)):
+                    break
         return filled
 
     def recvmsg_into(self, buffers: Sequence[Any]) -> tuple[int, None]:

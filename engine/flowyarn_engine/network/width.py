@@ -11,8 +11,11 @@ from typing import Final
 #: From this width, watermarks wait for the next flush, and consumers merge all small batches.
 WIDE_CHANNELS: Final = 8
 
-#: The flush period is one buffer timeout per this many channels, up to `_TIMEOUTS_MAX` timeouts.
-_CHANNELS_PER_TIMEOUT: Final = 64
+#: Above this width, a partition flushes less often, small columnar batches are packed, and
+#: consumers let their input accumulate.
+VERY_WIDE_CHANNELS: Final = 64
+
+#: The flush period is one buffer timeout per `VERY_WIDE_CHANNELS`, up to this many timeouts.
 _TIMEOUTS_MAX: Final = 5
 
 
@@ -23,5 +26,5 @@ def flush_period_ms(channels: int, timeout_ms: int) -> int:
         >>> [flush_period_ms(channels, 100) for channels in (64, 65, 128, 256, 512)]
         [0, 200, 200, 400, 500]
     """
-    timeouts = min(-(-channels // _CHANNELS_PER_TIMEOUT), _TIMEOUTS_MAX)
+    timeouts = min(-(-channels // VERY_WIDE_CHANNELS), _TIMEOUTS_MAX)
     return timeouts * timeout_ms if timeouts > 1 and timeout_ms > 0 else 0

@@ -29,6 +29,8 @@ CREDIT_S_MAX: Final = 200 * SINGLE_RECORD_COST_S
 #: time. Shorter pauses do not prove low load, because they also occur when tasks on other threads
 #: cannot keep up.
 PAUSE_S: Final = 0.05
+#: The longest time between two bursts of a fast stream. Other tasks divide it into several pauses.
+_BURST_GAP_S_MAX: Final = 0.5
 #: The fraction of idle time that is added to the budget for processing records one at a time. One
 #: idle second pays for 200 records.
 PAUSE_SHARE: Final = 0.01
@@ -53,13 +55,13 @@ class SingleRecordBudget:
         max_s: The maximum budget in seconds. 0 disables single-record mode.
     """
 
-    __slots__ = ("_credit_s", "_most_s", "_rows")
+    __slots__ = ("_credit_s", "_most_s", "_owed_s")
 
     def __init__(self, initial_s: float = 0.0, max_s: float = 0.0) -> None:
         self._credit_s = initial_s
         self._most_s = max_s
-        #: The number of records since the last pause.
-        self._rows = 0
+        #: The idle time that the recent records still need in order to count as a low load.
+        self._owed_s = 0.0
 
     @classmethod
     def for_task(cls, operators: Iterable[Operator[Any]], batch: bool) -> SingleRecordBudget:
@@ -85,13 +87,14 @@ class SingleRecordBudget:
             return
         # With pacing, a fast stream has pauses too. The load is low only if there was time for a
         # pause after every record.
-        rows, self._rows = self._rows, 0
-        if seconds >= rows * PAUSE_S:
+        owed_s = self._owed_s - seconds
+        self._owed_s = min(max(owed_s, 0.0), _BURST_GAP_S_MAX)
+        if owed_s <= 0:
             self._credit_s = min(self._credit_s + PAUSE_SHARE * seconds, self._most_s)
 
     def on_call(self, rows: int, seconds: float) -> None:
         """Update the budget after a call that processed `rows` records in `seconds`."""
-        self._rows += rows
+        self._owed_s += rows * PAUSE_S
         if seconds >= rows * SLOW_S or seconds >= LATE_S:
             self._credit_s = min(self._credit_s + SLOW_SHARE * seconds, self._most_s)
         if self._credit_s > 0:

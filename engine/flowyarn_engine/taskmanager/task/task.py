@@ -21,16 +21,18 @@ from __future__ import annotations
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from typing import Final, Protocol
 
-from flowyarn.records.batch import MAX_WATERMARK, RecordBatch, join
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
-from flowyarn_engine.network.batch_buffer import ROWS_FULL, can_merge
+from flowyarn_engine.network.batch_buffer import ROWS_FULL
 from flowyarn_engine.network.elements import (
     Barrier,
+    Batch,
     Element,
     EndOfData,
     EndOfInput,
@@ -39,7 +41,7 @@ from flowyarn_engine.network.elements import (
     StreamStatus,
     Watermark,
 )
-from flowyarn_engine.network.width import WIDE_CHANNELS
+from flowyarn_engine.network.width import VERY_WIDE_CHANNELS, WIDE_CHANNELS
 from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.operator import PollStatus, TaskInfo
 from flowyarn_engine.operators.pacing import PENDING_WORK_MS, since_tick_ms
@@ -50,6 +52,7 @@ from flowyarn_engine.taskmanager.task.burst import BurstDetector
 from flowyarn_engine.taskmanager.task.busy_time import BusyTime
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 from flowyarn_engine.taskmanager.task.fan_out_limiter import FanOutLimiter
+from flowyarn_engine.taskmanager.task.input_merger import InputMerger
 from flowyarn_engine.taskmanager.task.single_record_budget import SingleRecordBudget
 from flowyarn_engine.taskmanager.task.task_times import Outcome as Outcome
 from flowyarn_engine.taskmanager.task.task_times import TaskTimes
@@ -165,8 +168,11 @@ class Task:
         #: Partly processed input batches, as (batch, index of the next row, channel). There is at
         #: most one per input.
         self._pending: deque[tuple[RecordBatch, int, int]] = deque()
-        #: An element that was polled but could not be merged with the preceding batch.
-        self._polled: tuple[int, Element] | None = None
+        #: Further results of a merge, which follow the pending batch. They have the same format.
+        self._merged: deque[tuple[RecordBatch, int, int]] = deque()
+        #: The elements that a merge has polled but not included: any barriers, and then the
+        #: element that ended the merge. They precede the gate's elements.
+        self._polled: deque[tuple[int, Element]] = deque()
         #: Whether the task has just processed a new element from the input gate ahead of a partly
         #: processed batch. If so, a partly processed batch is continued next.
         self._overtaken = False
@@ -177,10 +183,10 @@ class Task:
         width = max(Counter(inputs).values(), default=0)
         self._is_wide = width >= WIDE_CHANNELS
         flush_period_ms = gate.period_ms if gate is not None else 0
-        #: The minimum time between two wakeups of the task's thread by input.
-        self.poll_interval_ms = flush_period_ms / POLLS_PER_PERIOD
         #: The time between two bursts of input.
         self._period_ms = flush_period_ms or info.buffer_timeout_ms
+        #: The minimum time between two wakeups of the task's thread by input.
+        self.poll_interval_ms = self._period_ms / POLLS_PER_PERIOD * (width > VERY_WIDE_CHANNELS)
         self._burst = BurstDetector(width if self._is_wide else 0, self._period_ms)
         self._has_taken_input = False
         self._valve = (
@@ -214,9 +220,10 @@ class Task:
     @property
     def queued_records(self) -> int:
         """The number of unprocessed records in the gate and in partly processed batches."""
-        pending_records = sum([len(batch) - start for batch, start, _ in self._pending])
-        if self._polled is not None and isinstance(self._polled[1], RecordBatch):
-            pending_records += len(self._polled[1])
+        pending_records = sum(
+            [len(batch) - start for batch, start, _ in self._pending + self._merged]
+        )
+        pending_records += sum([len(item) for _, item in self._polled if isinstance(item, Batch)])
         return pending_records + (self.gate.queued_records() if self.gate is not None else 0)
 
     def open(self) -> None:
@@ -304,7 +311,7 @@ class Task:
         if self._several_inputs and self.chain.paused_inputs != self._paused_inputs:
             self._paused_inputs = self.chain.paused_inputs
             self.gate.pause_inputs(self._paused_inputs)
-        polled, self._polled = self._polled or self.gate.poll(), None
+        polled = self._polled.popleft() if self._polled else self.gate.poll()
         if polled is None:
             return False
         self._has_taken_input = True
@@ -316,7 +323,7 @@ class Task:
             polled = self.gate.poll()
         if polled is not None:
             channel, element = polled
-            if type(element) is RecordBatch:
+            if isinstance(element, Batch):
                 self._take_batch(channel, element)
             else:
                 self._take_control(channel, element)
@@ -370,16 +377,21 @@ class Task:
 
     # ------------------------------------------------------------------------------ elements
 
-    def _take_batch(self, channel: int, batch: RecordBatch) -> None:
+    def _take_batch(self, channel: int, batch: Batch) -> None:
         self._is_exclusive = bool(batch.watermarks)
-        batch = self._with_task_watermarks(channel, batch)
-        if space := self._merge_space(batch):
-            self._is_exclusive = True
-            batch = self._merge_queued(channel, batch, space)
+        batch, space = self._with_task_watermarks(channel, batch), self._merge_space(batch)
+        if space or not isinstance(batch, RecordBatch):
+            merger = InputMerger()
+            merger.add(channel, batch)
+            if space:
+                self._is_exclusive = True
+                self._merge_queued(merger, channel, len(batch), space)
+            batch, *others = merger.batches()
+            self._merged += [(other, 0, channel) for other in others]
         self._pending.appendleft((batch, 0, channel))
         self._feed()
 
-    def _merge_space(self, batch: RecordBatch) -> int:
+    def _merge_space(self, batch: Batch) -> int:
         """Return how many queued records may be appended to a batch.
 
         Each of many channels delivers few records at a time, and every call has a fixed cost.
@@ -396,37 +408,39 @@ class Task:
         )
         return rows - length if rows >= 2 * length else 0
 
-    def _merge_queued(self, channel: int, first: RecordBatch, space: int) -> RecordBatch:
-        """Append the batches of the same input that are queued in the gate."""
+    def _merge_queued(self, merger: InputMerger, channel: int, length: int, space: int) -> None:
+        """Add about `space` queued records of a channel's input, after a batch of `length`."""
         assert self.gate is not None, "a batch requires an input gate"
-        batches, inputs = [first], self.gate.input_index
-        input_index = inputs[channel]
+        inputs = self.gate.input_index
+        input_index, blocked = inputs[channel], []
         if self._several_inputs:
             self.gate.reorder(input_index, to_front=True)
-        while space >= len(batches[-1]) and (polled := self.gate.poll()) is not None:
+        while space >= length and (polled := self.gate.poll()) is not None:
             channel, element = polled
             if isinstance(element, Watermark) and element.timestamp_ms != MAX_WATERMARK:
-                combined = self._valve.watermark(channel, element.timestamp_ms)
-                if combined is not None:
-                    last = batches[-1]
-                    batches[-1] = last.with_watermarks((*last.watermarks, (len(last), combined)))
+                if (combined := self._valve.watermark(channel, element.timestamp_ms)) is not None:
+                    merger.add_watermark(combined)
                     break
             elif (
-                isinstance(element, RecordBatch)
+                isinstance(element, Batch)
                 and inputs[channel] == input_index
-                and len(element) < ROWS_FULL
-                and can_merge(first, element)
+                and (length := len(element)) < ROWS_FULL
             ):
-                batches.append(self._with_task_watermarks(channel, element))
-                space -= len(element)
+                merger.add(channel, self._with_task_watermarks(channel, element))
+                space -= length
             else:
-                self._polled = polled
-                break
+                self._polled.append(polled)
+                if not (self._is_wide and isinstance(element, Barrier)):
+                    break
+                # Every channel has a barrier after its records, which would end every merge.
+                self.gate.block(channel)
+                blocked.append(channel)
+        for channel in blocked:
+            self.gate.unblock(channel)
         if self._several_inputs:  # the other inputs have the next turn, so that none starves
             self.gate.reorder(input_index, to_front=False)
-        return join(batches)
 
-    def _with_task_watermarks(self, channel: int, batch: RecordBatch) -> RecordBatch:
+    def _with_task_watermarks(self, channel: int, batch: Batch) -> Batch:
         if batch.watermarks:
             # Watermarks inside a batch belong to its channel. Operators need the task's watermark,
             # which is the minimum over all channels.
@@ -458,6 +472,8 @@ class Task:
         # cancellation then cannot cause the slice to be processed twice.
         if end < length:
             self._pending.append((batch, end, channel))
+        elif self._merged:
+            self._pending.append(self._merged.popleft())
         if self._several_inputs and start == 0 and end < length:
             self.gate.block(channel)
         elif self._several_inputs and start > 0 and end == length:
@@ -613,7 +629,7 @@ class Task:
         if polled is None:
             return Outcome.IDLE
         channel, element = polled
-        assert not isinstance(element, RecordBatch), "received records after the end of data"
+        assert not isinstance(element, Batch), "received records after the end of data"
         if isinstance(element, Barrier):
             assert self.barriers is not None, "a task outlives its data only with checkpoints"
             self.barriers.on_barrier(channel, element)
@@ -654,14 +670,17 @@ class Task:
         if self.gate is not None:
             self.gate.close()
         self._pending.clear()
+        self._merged.clear()
         return error
 
     # -------------------------------------------------------------------------------- output
 
-    @property
-    def holds_output(self) -> bool:
-        """Whether an operator or a partition has output that `pass_on` has yet to emit."""
-        return self.chain.awaits_flush or self.next_flush_ms() is not None
+    def next_pass_on_ms(self) -> float:
+        """Return the monotonic time until which repeating `pass_on` would have no effect."""
+        if self._burst_end_ms is None and self.chain.awaits_flush:
+            return -inf
+        due_ms = self.next_flush_ms()
+        return inf if due_ms is None else due_ms
 
     def pass_on(self, is_thread_idle: bool) -> bool:
         """Emit the buffered output of a task that has run out of input, once its burst has ended.
@@ -687,9 +706,23 @@ class Task:
             return False
         self._passed_on_ms = now_ms
         if flushes_chain:
-            self.chain.flush()
+            self._process_buffered(self.chain.flush)
         self.pass_on_partitions()
         return flushes_chain
+
+    def on_deadline(self, operator_id: str, monotonic_ms: float) -> None:
+        """Notify an operator that a deadline that it registered has passed."""
+        self._process_buffered(partial(self.chain.on_deadline, operator_id, monotonic_ms))
+
+    def _process_buffered(self, action: Callable[[], None]) -> None:
+        """Call an action that may process a mini-batch, whose time counts toward the throughput."""
+        if not (self._is_wide and self.chain.awaits_flush):
+            action()
+            return
+        assert self.gate is not None, "a wide input has a gate"
+        started = Stopwatch.now()
+        action()
+        self.gate.took(0, started.elapsed_s())
 
     def pass_on_partitions(self) -> None:
         """Send the output that the partitions buffer only as long as the task has work."""

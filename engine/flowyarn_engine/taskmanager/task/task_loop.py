@@ -1,7 +1,6 @@
 """The loop that runs a group of subtasks cooperatively on one thread.
 
-The group is a pipeline: a linear sequence of tasks in which each is the only consumer of its
-predecessor. `slot.py` assigns tasks to loops.
+The group is a pipeline (see `graph/pipelines.py`). `slot.py` assigns tasks to loops.
 
 Each iteration (a "turn") drains the mailbox, runs every task for one time slice, and fires timers.
 An idle task is skipped until it is woken. When all tasks are idle, the loop flushes buffered output
@@ -35,6 +34,7 @@ from flowyarn_engine.taskmanager.snapshot.write_budget import WriteBudget
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard, ThreadGuard
 from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox
 from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
+from flowyarn_engine.taskmanager.task.single_record_budget import PAUSE_S
 from flowyarn_engine.taskmanager.task.task import Outcome, Task
 from flowyarn_engine.taskmanager.task.task_factory import TaskFactory, task_info
 from flowyarn_engine.taskmanager.task.task_metrics import TaskMetricsReporter
@@ -97,8 +97,8 @@ class _Entry(Struct):
     after_ms: float = 0.0
     #: Whether the task may have received work since its last slice began. Set by any thread.
     is_woken: bool = False
-    #: False only if the task has no buffered output.
-    may_hold_output: bool = False
+    #: The monotonic time from which the task may have output to flush.
+    flush_ms: float = inf
 
 
 class TaskLoop:
@@ -235,9 +235,7 @@ class TaskLoop:
             self._report_metrics()
         if self._clock.monotonic_ms() >= self._maintenance_due_ms:
             self._maintain_state()
-        for entry in self._running[:]:
-            if entry.may_hold_output:
-                progress |= self._flush(entry, not progress)
+        progress |= self._flush_all(not progress)
         if self._takes_checkpoints:
             progress |= self._write_state(progress)
         current.task = None  # network activity belongs to no task
@@ -253,7 +251,7 @@ class TaskLoop:
 
     def _run_task(self, entry: _Entry) -> bool:
         """Run one slice of a task, and return whether more work is ready."""
-        entry.is_woken, entry.may_hold_output = False, True
+        entry.is_woken, entry.flush_ms = False, -inf
         task = entry.task
         if task is None:
             return False
@@ -307,6 +305,16 @@ class TaskLoop:
         # Input that arrived during the time slice has already woken the task.
         return outcome is Outcome.MORE
 
+    def _flush_all(self, is_thread_idle: bool) -> bool:
+        """Emit the buffered output of waiting tasks, and return whether more work may be ready."""
+        progress, started_ms = False, self._clock.monotonic_ms()
+        for entry in [entry for entry in self._running if entry.flush_ms <= started_ms]:
+            if self._flush(entry, is_thread_idle and not (progress and entry.is_woken)):
+                progress = True
+                if self._clock.monotonic_ms() > started_ms + self._turn_ms:
+                    break  # input for the remaining tasks may have arrived meanwhile
+        return progress
+
     def _flush(self, entry: _Entry, is_thread_idle: bool) -> bool:
         """Emit the buffered output of a waiting task, and return whether more work may be ready."""
         task = entry.task
@@ -314,11 +322,12 @@ class TaskLoop:
         current.task = entry.info
         try:
             if entry.outcome is Outcome.IDLE:
-                if task.pass_on(is_thread_idle):
+                has_flushed = task.pass_on(is_thread_idle)
+                entry.flush_ms = task.next_pass_on_ms()
+                if has_flushed and not task.quiescent():
                     entry.is_woken = True
-                    return True
-                entry.may_hold_output = task.holds_output
-            elif is_thread_idle:
+                return has_flushed
+            if is_thread_idle:
                 task.pass_on_partitions()
         except BaseException as error:
             self._on_error(entry, error)
@@ -381,7 +390,7 @@ class TaskLoop:
                 fired = True
         for timer in self._deadlines.due(monotonic_ms):
             if (entry := self._entries.get(timer.attempt_id)) and entry.task is not None:
-                notify = partial(entry.task.chain.on_deadline, timer.operator_id, monotonic_ms)
+                notify = partial(entry.task.on_deadline, timer.operator_id, monotonic_ms)
                 self._dispatch_when_quiescent(entry, notify)
                 fired = True
         return fired
@@ -398,7 +407,7 @@ class TaskLoop:
         self._mailbox.wait(sleep_s)
         self._woke_ms = self._clock.monotonic_ms()
         slept_s = (self._woke_ms - now_ms) / 1000
-        for entry in self._running:
+        for entry in self._running if slept_s >= PAUSE_S else ():
             if entry.outcome is Outcome.IDLE and entry.task is not None:
                 entry.task.on_idle(slept_s)
 
@@ -407,7 +416,7 @@ class TaskLoop:
         until_ms = min(self._metrics_due_ms, self._maintenance_due_ms) - now_ms
         for entry in self._running:
             assert entry.task is not None, "a running entry has a task"
-            if entry.may_hold_output and (due_ms := entry.task.next_flush_ms()) is not None:
+            if entry.flush_ms < inf and (due_ms := entry.task.next_flush_ms()) is not None:
                 until_ms = min(until_ms, due_ms - now_ms)
         if (deadline_ms := self._deadlines.next_ms()) is not None:
             until_ms = min(until_ms, deadline_ms - now_ms)
@@ -631,7 +640,7 @@ class TaskLoop:
     def _call_in_task(self, entry: _Entry, action: Callable[[], None]) -> None:
         """Call `action`, and treat any exception as a failure of the task."""
         current.task = entry.info
-        entry.is_woken = entry.may_hold_output = True
+        entry.is_woken, entry.flush_ms = True, -inf
         try:
             action()
         except BaseException as error:

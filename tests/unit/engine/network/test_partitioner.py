@@ -256,7 +256,7 @@ def _partitioners() -> list[tuple[str, Callable[[int], Partitioner]]]:
 @pytest.mark.parametrize("face", [rows, columns])
 @given(
     numbers=st.lists(st.integers(0, 9), min_size=1, max_size=30),
-    offsets=st.lists(st.integers(0, 30), max_size=4),
+    offsets=st.lists(st.integers(0, 30), max_size=12),
 )
 def test_partitioning_keeps_timestamps_and_watermarks_in_position_relative_to_records(
     channels: int, name: str, face: Any, numbers: list[int], offsets: list[int]
@@ -270,10 +270,9 @@ def test_partitioning_keeps_timestamps_and_watermarks_in_position_relative_to_re
         positions = [int(row[0]) for row in share.rows()]
         assert list(share.timestamps or ()) == positions == sorted(positions)
         # On each channel, a watermark follows exactly those records that preceded it in the
-        # original batch.
-        assert share.watermarks == tuple(
-            (sum(at < offset for at in positions), timestamp) for offset, timestamp in marks
-        )
+        # original batch. Of the watermarks at one position, only the last matters.
+        expected = {sum(at < offset for at in positions): timestamp for offset, timestamp in marks}
+        assert list(dict(share.watermarks).items()) == list(expected.items())
 
 
 @pytest.mark.parametrize("fields", [(0,), (0, 1)])

@@ -4,16 +4,19 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+import pyarrow as pa
 import pytest
 
-from flowyarn.datastream.transformations import PartitionerKind, PartitionerSpec
+from flowyarn.common import Types
+from flowyarn.datastream.transformations import BucketKey, PartitionerKind, PartitionerSpec
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.network.batch_buffer import ROWS_FULL
 from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.channels import Outgoing, ignore
-from flowyarn_engine.network.elements import Barrier, Element, EndOfInput, Watermark
+from flowyarn_engine.network.elements import Barrier, Element, EndOfInput, PackedBatch, Watermark
+from flowyarn_engine.network.packed_batch import unpack
 from flowyarn_engine.network.partitioner import create_partitioner
 from flowyarn_engine.network.result_partition import (
     BACKPRESSURE_EXPIRY_MS,
@@ -40,7 +43,8 @@ class FakeSink:
 
     def send(self, outgoing: Outgoing) -> bool:
         self.bytes_out += 100
-        self.sent.append(outgoing.element)
+        element = outgoing.element
+        self.sent.append(unpack([element]) if isinstance(element, PackedBatch) else element)
         if not outgoing.more:
             self.flush()
         return not self.narrow
@@ -345,6 +349,28 @@ def test_idle_task_flushes_once_per_period() -> None:
     assert partition.next_flush_ms() == fixture.clock.monotonic_ms() + 100
 
 
+def test_expired_timeout_uses_up_the_flush_of_its_period() -> None:
+    fixture = Fixture(128, "GLOBAL", period_ms=200).attach()
+    fixture.partition.emit(rows(1))
+    fixture.clock.advance(199)
+    fixture.partition.flush()
+    fixture.clock.advance(2)
+    fixture.partition.emit(rows(2))
+    fixture.partition.pass_on()
+    assert fixture.sinks[0].records() == [[1]]
+
+
+def test_wide_partition_limits_its_buffers_also_without_backpressure() -> None:
+    fixture = Fixture(128, period_ms=200)
+    for sink in fixture.sinks:
+        sink.batch_rows = 10
+    partition = fixture.attach().partition
+    for _ in range(5):
+        partition.emit(rows(*range(min(partition.batch_rows(), 5_000))))
+        fixture.clock.advance(BACKPRESSURE_EXPIRY_MS)
+    assert {len(batch) for sink in fixture.sinks for batch in sink.records()} == {10}
+
+
 def test_slow_consumers_limit_the_records_of_all_channels_together() -> None:
     fixture = Fixture(512)
     for sink in fixture.sinks:
@@ -353,7 +379,7 @@ def test_slow_consumers_limit_the_records_of_all_channels_together() -> None:
 
 
 @pytest.mark.parametrize("channels", [1, 3, 8, 130])
-@pytest.mark.parametrize("kind", ["REBALANCE", "BROADCAST"])
+@pytest.mark.parametrize("kind", ["REBALANCE", "BROADCAST", "HASH"])
 def test_buffering_preserves_the_position_of_each_record(channels: int, kind: str) -> None:
     """Each record must follow the same watermark and barrier as without any buffering."""
 
@@ -367,13 +393,15 @@ def test_buffering_preserves_the_position_of_each_record(channels: int, kind: st
         return result
 
     rng = random.Random(channels)
-    fixture = Fixture(channels, kind, period_ms=200 * (channels > 64)).attach()
+    key = BucketKey((0,)) if kind == "HASH" else None
+    fixture = Fixture(channels, kind, period_ms=200 * (channels > 64), key=key).attach()
     partition, emitted, count = fixture.partition, list[Any](), 0
     for step in range(80):
         if (choice := rng.random()) < 0.5:
             numbers = range(count, count := count + rng.choice((1, 2, 9, 70)))
             emitted += numbers
-            partition.emit(rows(*numbers))
+            columns = RecordBatch.from_columns(pa.record_batch({"f0": numbers}), Types.LONG())
+            partition.emit(columns if key else rows(*numbers))
         elif choice < 0.85:
             emitted.append(Watermark(step) if choice < 0.8 else Barrier(step, 0))
             partition.broadcast(emitted[-1])

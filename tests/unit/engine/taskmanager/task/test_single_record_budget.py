@@ -86,8 +86,9 @@ def test_records_are_always_batched_in_batch_mode_or_if_no_function_can_block(
 def test_pauses_between_the_bursts_of_a_fast_stream_earn_no_budget() -> None:
     budget = SingleRecordBudget(0.0, CREDIT_S_MAX)
     budget.on_call(50, 0.001)
-    budget.on_idle(0.095)
+    for _ in range(5):  # a wide exchange delivers a burst only at every fifth tick
+        budget.on_idle(0.095)
     assert not budget.has_budget
     budget.on_call(1, 0.0001)
-    budget.on_idle(0.095)
+    budget.on_idle(0.2)
     assert budget.has_budget

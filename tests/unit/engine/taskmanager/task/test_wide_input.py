@@ -4,19 +4,32 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
+from flowyarn.common import Types
 from flowyarn.datastream.functions import CoProcessFunction
 from flowyarn.datastream.operator_specs import CoProcessSpec
-from flowyarn_engine.network.elements import Watermark
+from flowyarn.records.arrow import columns_from_rows
+from flowyarn.records.batch import RecordBatch
+from flowyarn_engine.network.elements import Barrier, Batch, Watermark
+from flowyarn_engine.network.packed_batch import pack
 from flowyarn_engine.taskmanager.task.batch_size import BatchSize
 from flowyarn_engine.taskmanager.task.burst import BurstDetector
 from flowyarn_engine.taskmanager.task.task import Outcome
 from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, flat, make_task, rows
 
 WIDTH = 8
+FORMS = ("rows", "columns", "packed")
+PAIR = Types.TUPLE([Types.LONG(), Types.LONG()])
+
+
+def in_form(form: str, records: list[tuple[int, int]]) -> Batch:
+    if form == "rows":
+        return rows(*records)
+    batch = RecordBatch.from_columns(columns_from_rows(records, PAIR), PAIR)
+    return batch if form == "columns" else pack(batch, [0, len(batch)], [()])[0]
 
 
 class Observe(CoProcessFunction):
@@ -41,7 +54,7 @@ def test_merging_keeps_each_channel_in_order_and_makes_no_record_late(seed: int)
         sent += records
         times_ms[channel] += 30
         watermarks = ((count, times_ms[channel]),) * rng.randrange(2)
-        element = rows(*records).with_watermarks(watermarks) if count else None
+        element = in_form(rng.choice(FORMS), records).with_watermarks(watermarks) if count else None
         gate.elements.append((channel, element or Watermark(times_ms[channel])))
         if rng.random() < 0.05:
             task.run_slice(rng.choice((0, FOR_EVER)))
@@ -63,6 +76,28 @@ def test_interleaved_inputs_are_merged_separately() -> None:
         gate.elements += [(n % 2 * WIDTH + n // 2, rows((n,))) for n in range(2 * WIDTH)]
         task.run_slice(FOR_EVER)
     assert [len(batch) for batch in partition.out] == [WIDTH, WIDTH]
+
+
+class MarkBarriers:
+    """A barrier handler that adds the channel of each barrier to the task's output."""
+
+    def __init__(self, output: list[Any]) -> None:
+        self.on_barrier = lambda channel, barrier: output.append(channel)
+
+
+def test_neither_barriers_nor_alternating_forms_end_a_merge() -> None:
+    gate = Gate(*[0] * WIDTH, *[1] * WIDTH)
+    task, partition = make_task(CoProcessSpec(function=Observe()), gate, BatchSize(1024, FOR_EVER))
+    task.barriers = cast(Any, MarkBarriers(partition.out))
+    task.chain.piece_rows = 1024
+    for _ in range(5):  # the first rounds let the batch size grow
+        partition.out.clear()
+        for channel in range(WIDTH):
+            before, after = in_form(FORMS[channel % 3], [(channel, 0)]), rows((channel, 1))
+            gate.elements += [(channel, before), (channel, Barrier(1, 0)), (channel, after)]
+        task.run_slice(FOR_EVER)
+    phases = [item if type(item) is int else [row[1] for row in item] for item in partition.out]
+    assert phases == [[0] * 3, [0] * 3, [0] * 2, *range(WIDTH), [1] * WIDTH]
 
 
 def ends_of_burst(detector: BurstDetector, arrivals_ms: list[int]) -> int:

@@ -24,6 +24,7 @@ SECTIONS = (
     "regression",
     "production",
     "production-variants",
+    "parallelism",
     "models",
     "datastream",
     "nexmark",
@@ -40,7 +41,7 @@ SECTIONS = (
     "yarn",
 )
 #: The sections without which the page can be written.
-OPTIONAL_SECTIONS = ("regression",)
+OPTIONAL_SECTIONS = ("regression", "parallelism")
 
 
 class BenchmarkError(Exception):

@@ -9,7 +9,7 @@ import re
 import statistics
 import textwrap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from string import Template
 
@@ -62,6 +62,8 @@ _METRICS = {
     "p99": "p99 latency",
     "memory": "Memory",
     "bytes": "HDFS traffic",
+    "latency": "Mean latency",
+    "checkpoint": "Longest checkpoint",
 }
 #: The metrics whose name in a sentence differs from their title in a table.
 _METRICS_IN_SENTENCES = {"wall": "wall time", "time": "elapsed time", "memory": "memory"}
@@ -75,6 +77,7 @@ _LAYOUTS = {
     "production-variants": _Layout(
         "Kafka-to-Kafka variants", (FLINK,), {"cpu": _PER_RECORD}, False
     ),
+    "parallelism": _Layout("High parallelism", (FLINK,), {"cores": "cores per slot"}, False),
     "models": _Layout("Model inference", (PYFLINK,), {"cpu": "µs per row"}, False),
     "datastream": _Layout(
         "Lambdas on files", (PYFLINK, BYTEWAX, FLINK), {"cpu": _PER_RECORD, "wall": _PER_RECORD}
@@ -178,6 +181,8 @@ def tables(name: str, section: Section) -> str:
         return _table(["Rate", "Median (ms)", "99th percentile (ms)", "Cores in use"], rows)
     if name == "models":
         return _models(section)
+    if name == "parallelism":
+        return _parallelism(section)
     if name not in _LAYOUTS:
         rows = [
             [series.case, series.system, metric, _cell(series, metric)]
@@ -286,6 +291,20 @@ def _models(section: Section) -> str:
     return "\n\n".join(part for part in parts if part)
 
 
+def _parallelism(section: Section) -> str:
+    """Return a table for each metric. Flink is measured only for its CPU usage."""
+    units = {
+        "cores": "cores per slot at 1,000 records/s",
+        "latency": "ms at 1,000 records/s",
+        "cpu": f"{_PER_RECORD} on a backlog",
+        "checkpoint": "s on a backlog",
+    }
+    layout = replace(_LAYOUTS["parallelism"], units=units, peers=(BASELINE,))
+    parts = [_metric_table(section, replace(layout, peers=(BASELINE, FLINK)), "cores")]
+    parts += [_metric_table(section, layout, metric) for metric in units if metric != "cores"]
+    return "\n\n".join(parts)
+
+
 def _overloaded_cases(section: Section, peer: str) -> list[str]:
     """Return the cases with a rate that the peer sustains and flowyarn does not."""
     return [
@@ -383,6 +402,11 @@ def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Secti
             production.ratios(PYFLINK, "cpu").values()
         ),
     }
+    if wide := sections.get("parallelism"):
+        claim = "At parallelism 32 and a low rate, jobs need {} times Flink's CPU."
+        claims[claim] = [
+            r for case, r in wide.ratios(FLINK, "cores").items() if case.endswith("32")
+        ]
     sentences = [claim.format(_range(ratios)) for claim, ratios in claims.items() if ratios]
     if overloaded := _overloaded_cases(production, FLINK):
         sentences.append(f"Unlike Flink, flowyarn cannot keep up with: {'; '.join(overloaded)}.")
@@ -529,6 +553,8 @@ def _cell(series: Series | None, metric: str) -> str:
         return "–"
     if series.error:
         return _error_text(series.error)
+    if series.values and metric not in series.values:
+        return "–"
     is_measurable = series.median(metric) or metric == "bytes"  # a counter has no noise
     return _spread(series.values[metric]) if is_measurable else "below the noise"
 

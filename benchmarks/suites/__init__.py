@@ -25,7 +25,7 @@ SUITES = {
     "production": Suite("production", "CPU time, latency and memory of Kafka-to-Kafka jobs"),
     "production-variants": Suite(
         "production",
-        "CPU time of those jobs with more slots, transactions or TLS",
+        "CPU time of those jobs with transactions or TLS",
         3,
         ("variants",),
     ),

@@ -263,7 +263,6 @@ def test_regression_is_the_median_of_paired_ratios(
     [
         ("SQL on JSON, backlog", "cpu", 6.1),
         ("Python functions, backlog", "cpu", 27),
-        ("SQL on JSON, backlog at parallelism 8", "cpu", 5.3),
         ("SQL on JSON, 1,000 records/s", "cores", 0.21),
         ("SQL on JSON, 1,000 records/s", "p99", 250),
     ],
@@ -274,8 +273,6 @@ def test_production_suite_reports_a_missed_target(case: str, metric: str, value:
         Series("SQL on JSON, backlog", "Flink", {"cpu": [10]}),
         Series("Python functions, backlog", "flowyarn", {"cpu": [25]}),
         Series("Python functions, backlog", "Flink", {"cpu": [10]}),
-        Series("SQL on JSON, backlog at parallelism 2", "flowyarn", {"cpu": [4]}),
-        Series("SQL on JSON, backlog at parallelism 8", "flowyarn", {"cpu": [5.1]}),
         Series("SQL on JSON, 1,000 records/s", "flowyarn", {"cores": [0.2], "p99": [249]}),
         Series("SQL on JSON, 1,000 records/s", "Flink", {"cores": [0.2], "p99": [900]}),
     )

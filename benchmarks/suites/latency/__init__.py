@@ -20,11 +20,11 @@ from flowyarn.config.options import BUFFER_TIMEOUT
 
 
 def run(options: Options) -> Iterator[Series]:
-    """Measure the latency in milliseconds and the cores in use at two rates and timeouts."""
+    """Measure the latency in milliseconds and the cores in use at two rates and three timeouts."""
     seconds = 1 if options.quick else 6
     rates = map(int, options.cases(["1000", "20000"]) if options.includes(FLOWYARN) else ())
     default_ms = Configuration().get(BUFFER_TIMEOUT).to_millis()
-    for rate, timeout_ms in product(rates, (default_ms, 0)):
+    for rate, timeout_ms in product(rates, (default_ms, 5, 0)):
         values: dict[str, list[float]] = {"p50": [], "p99": [], "cores": []}
         for _ in range(options.rounds):
             startup_s = _run_job(rate, 0, timeout_ms)[1]
@@ -34,7 +34,9 @@ def run(options: Options) -> Iterator[Series]:
             values["p50"].append(steady[len(steady) // 2] / 1e6)
             values["p99"].append(steady[len(steady) * 99 // 100] / 1e6)
             values["cores"].append((cpu_s - startup_s) / seconds)
-        setting = f"buffer timeout {timeout_ms} ms" + (" (default)" if timeout_ms else "")
+        setting = f"buffer timeout {timeout_ms} ms" + (
+            " (default)" if timeout_ms == default_ms else ""
+        )
         yield Series(f"{rate:,} records per second, {setting}", FLOWYARN, values)
 
 

@@ -11,18 +11,21 @@ import json
 import sys
 import tempfile
 from collections.abc import Iterator
+from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
 
 from benchmarks import measure, systems
 from benchmarks.options import Options
-from benchmarks.results import BASELINE, FLINK, FLOWYARN, Section, Series
+from benchmarks.results import BASELINE, FLINK, FLOWYARN, BenchmarkError, Section, Series
+from benchmarks.suites.parallelism.program.counters import RATE, SKEW_MS, Run
 from benchmarks.suites.regression import install_commit
 
 _RELEASE_0_2_0 = "a236a7c8"
 _PROGRAM = Path(__file__).with_name("program")
 _JOBS = {"keyed": "Keyed Python job", "window": "Window", "join": "Join"}
-_RATE, _SKEW_MS, _PIPELINES = 1_000, 30, 50
+_TITLES = _JOBS | {"slow": "Slow function"}
+_PIPELINES = 50
+_STEADY, _BACKLOG = ("steady", "skewed"), ("backlog",)
 #: The parallelisms of the runs with real slots, which must fit the machine.
 _REAL_PARALLELISM, _FLINK_PARALLELISM = 8, 32
 
@@ -40,74 +43,75 @@ _FLINK_TARGETS = {"keyed": 2, "join": 8}
 
 
 def run(options: Options) -> Iterator[Series]:
-    """Measure each run in a new process, alternating between the two versions."""
-    cases = options.cases([*_JOBS, "pipelines", "real"], quick=["keyed"])
-    # The baseline cannot be named, so it runs unless `--systems` excludes it.
-    versions = {
-        system: [str(install_commit(_RELEASE_0_2_0))] if system == BASELINE else []
-        for system in options.included(FLOWYARN, BASELINE)
-    }
-    for case in cases:
-        for settings in _runs(case, options.quick) if versions else ():
-            title = _title(**settings)
-            results = {system: Series(title, system) for system in versions}
-            for _ in range(options.rounds):
-                for system, path in versions.items():
-                    for metric, value in _measure(settings, path, options.quick).items():
-                        results[system].values.setdefault(metric, []).append(value)
-            yield from results.values()
+    """Measure each run in a new process. The runs of a case take turns."""
+    for case in options.cases([*_TITLES, "pipelines", "real"], quick=["keyed"]):
+        results: dict[tuple[str, str], Series] = {}
+        # The baseline cannot be named, so it runs unless `--systems` excludes it.
+        runs = [pair for pair in _runs(case, options.quick) if options.includes(pair[0])]
+        for system, settings in runs * (1 if case == "real" else options.rounds):
+            for phase, metrics in _measure(system, settings, options.quick).items():
+                key = _title(settings, is_skewed=phase == "skewed"), system
+                values = results.setdefault(key, Series(*key)).values
+                for metric, value in metrics.items():
+                    values.setdefault(metric, []).append(value)
+        yield from results.values()
         if case in _JOBS and options.includes(FLINK):
             yield _measure_flink(case, options)
 
 
-def _runs(case: str, is_quick: bool) -> Iterator[dict[str, Any]]:
-    """Yield the attributes of `program.counters.Run` for each run of a case."""
+def _runs(case: str, is_quick: bool) -> Iterator[tuple[str, Run]]:
+    """Yield the system and the settings of each run of a case."""
     if case == "pipelines":
-        yield from ({"job": "window", "parallelism": 1, "copies": n} for n in (1, _PIPELINES))
+        yield from ((FLOWYARN, Run("window", 1, copies=copies)) for copies in (1, _PIPELINES))
+        yield BASELINE, Run("window", 1, copies=_PIPELINES, phases=("steady",))
     elif case == "real":
         for job in _JOBS:
             for is_mirrored in (True, False):
-                yield {"job": job, "parallelism": _REAL_PARALLELISM, "is_mirrored": is_mirrored}
+                yield FLOWYARN, Run(job, _REAL_PARALLELISM, is_mirrored, phases=("steady",))
+    elif case == "slow":
+        yield from ((FLOWYARN, Run(case, slots, phases=_BACKLOG, phase_s=2)) for slots in (2, 512))
     else:
-        for parallelism in (2, 16) if is_quick else (2, 32, 128, 512):
-            yield {"job": case, "parallelism": parallelism}
-            if parallelism > 2:
-                yield {"job": case, "parallelism": parallelism, "skew_ms": _SKEW_MS}
+        yield FLOWYARN, Run(case, 2)
+        for slots in (16,) if is_quick else (32, 128, 512):
+            yield FLOWYARN, Run(case, slots, phases=_STEADY + _BACKLOG * (slots != 32))
+            has_checkpoint_target = (case, slots) == ("join", 512)
+            yield BASELINE, Run(case, slots, phases=_STEADY + _BACKLOG * has_checkpoint_target)
 
 
-def _title(
-    job: str, parallelism: int, is_mirrored: bool = True, skew_ms: int = 0, copies: int = 1
-) -> str:
+def _title(settings: Run, is_skewed: bool = False) -> str:
     parts = (
-        f"{_JOBS[job]}, parallelism {parallelism}",
-        not is_mirrored and "real slots",
-        skew_ms and f"peers {skew_ms} ms apart",
-        copies > 1 and f"{copies} pipelines",
+        f"{_TITLES[settings.job]}, parallelism {settings.parallelism}",
+        not settings.is_mirrored and "real slots",
+        is_skewed and f"peers {SKEW_MS} ms apart",
+        settings.copies > 1 and f"{settings.copies} pipelines",
     )
     return ", ".join(part for part in parts if part)
 
 
-def _measure(settings: dict[str, Any], path: list[str], is_quick: bool) -> dict[str, float]:
-    """Return the metrics of one run. Only synchronized mirrored peers get a backlog."""
-    has_backlog = settings.get("is_mirrored", True) and not settings.get("skew_ms")
-    phases = {"phases": [_RATE, None] if has_backlog else [_RATE], "phase_s": 2 if is_quick else 10}
-    command = [sys.executable, str(_PROGRAM / "driver.py"), json.dumps(settings | phases)]
-    output = measure.run(command, PYTHONPATH=":".join([str(_PROGRAM), *path])).output
-    return {name: value for line in output.splitlines() for name, value in json.loads(line).items()}
+def _measure(system: str, settings: Run, is_quick: bool) -> dict[str, dict[str, float]]:
+    """Return the metrics of each phase of one run."""
+    paths = [_PROGRAM, install_commit(_RELEASE_0_2_0)] if system == BASELINE else [_PROGRAM]
+    argument = json.dumps(asdict(replace(settings, phase_s=1) if is_quick else settings))
+    command = [sys.executable, str(_PROGRAM / "driver.py"), argument]
+    output = measure.run(command, PYTHONPATH=":".join(map(str, paths))).output
+    return dict(zip(settings.phases, map(json.loads, output.splitlines()), strict=True))
 
 
 def _measure_flink(job: str, options: Options) -> Series:
     """Measure real slots of Flink at the steady rate."""
     systems.install([FLINK])
     parallelism, phase_s = (2, 1) if options.quick else (_FLINK_PARALLELISM, 10)
-    arguments = map(str, (job, parallelism, _RATE, phase_s, options.rounds))
+    arguments = map(str, (job, parallelism, RATE, phase_s, options.rounds))
     with tempfile.TemporaryDirectory() as directory:
         command = [
             *systems.flink_command("Parallelism", f"-Djava.io.tmpdir={directory}"),
             *arguments,
         ]
-        cores = map(float, measure.run(command, **systems.FLINK_ENVIRON).output.split())
-    return Series(_title(job, parallelism), FLINK, {"cores": list(cores)})
+        try:
+            cores = map(float, measure.run(command, **systems.FLINK_ENVIRON).output.split())
+        except BenchmarkError as error:
+            return Series(_title(Run(job, parallelism)), FLINK, error=str(error))
+    return Series(_title(Run(job, parallelism)), FLINK, {"cores": list(cores)})
 
 
 def missed_targets(section: Section) -> Iterator[str]:
@@ -124,16 +128,17 @@ def missed_targets(section: Section) -> Iterator[str]:
 
     for job in _JOBS:
         for parallelism, targets in _STEADY_TARGETS.items():
-            case = _title(job, parallelism)
-            for steady in (case, _title(job, parallelism, skew_ms=_SKEW_MS)):
+            case = _title(Run(job, parallelism))
+            for steady in (case, _title(Run(job, parallelism), is_skewed=True)):
                 yield from check("cores", steady, steady, BASELINE, targets[job])
             yield from check(
-                "cpu", case, _title(job, 2), FLOWYARN, _BACKLOG_TARGETS[parallelism][job]
+                "cpu", case, _title(Run(job, 2)), FLOWYARN, _BACKLOG_TARGETS[parallelism][job]
             )
     for job, target in _FLINK_TARGETS.items():
-        case = _title(job, _FLINK_PARALLELISM)
+        case = _title(Run(job, _FLINK_PARALLELISM))
         yield from check("cores", case, case, FLINK, target)
-    yield from check("checkpoint", _title("join", 512), _title("join", 512), BASELINE, 0.1)
-    many = _title("window", 1, copies=_PIPELINES)
-    yield from check("cpu", many, _title("window", 1), FLOWYARN, 2)
+    widest_join = _title(Run("join", 512))
+    yield from check("checkpoint", widest_join, widest_join, BASELINE, 0.1)
+    many = _title(Run("window", 1, copies=_PIPELINES))
+    yield from check("cpu", many, _title(Run("window", 1)), FLOWYARN, 2)
     yield from check("cores", many, many, BASELINE, 1 / 3)

@@ -46,13 +46,10 @@ _PRODUCER = {"linger.ms": "5", "batch.size": "262144"}
 #: Flink's default of one hour exceeds the limit of the brokers.
 _TRANSACTIONS = {"transaction.timeout.ms": "900000"}
 _COMPRESSION = {"compression.type": "lz4"}
-_PARALLELISMS = (2, 8, 16)
 #: The contender that runs spending_msgspec.py. It takes turns with the systems of spending.py.
 MSGSPEC = "flowyarn with msgspec"
 
 _MAX_P99_MS = 250
-#: The maximum CPU time at parallelism 8, relative to parallelism 2.
-_MAX_SCALED_RATIO = 1.3
 
 
 @dataclass(frozen=True)
@@ -77,12 +74,11 @@ class _Job:
     flink_options: Mapping[str, str] = field(default_factory=dict)
     max_ratio: float = 0.6
     variant: str = ""
-    parallelisms: tuple[int, ...] = (contenders.PARALLELISM,)
     is_exactly_once: bool = False
     is_secure: bool = False
 
-    def backlog_case(self, parallelism: int = contenders.PARALLELISM) -> str:
-        return f"{self.name}, backlog {self.variant.format(parallelism)}".rstrip()
+    def backlog_case(self) -> str:
+        return f"{self.name}, backlog {self.variant}".rstrip()
 
     def steady_case(self, rate: int) -> str:
         return f"{self.name}, {rate:,} records/s"
@@ -112,10 +108,6 @@ _JOBS: dict[str, _Job] = {
     ),
 }
 _MAIN_CASES = tuple(_JOBS)
-for _case in _MAIN_CASES:
-    _JOBS[f"{_case}-parallelism"] = replace(
-        _JOBS[_case], variant="at parallelism {}", parallelisms=_PARALLELISMS, systems=(FLOWYARN,)
-    )
 for _case in ("functions", "json"):
     _compared = replace(_JOBS[_case], systems=(FLOWYARN, FLINK))
     _JOBS[f"{_case}-exactly-once"] = replace(
@@ -161,7 +153,7 @@ def missed_targets(section: Section, *_: str) -> Iterator[str]:
         return (series and series.median(metric)) or 0
 
     for name in _MAIN_CASES:
-        job, scaled = _JOBS[name], _JOBS[f"{name}-parallelism"]
+        job = _JOBS[name]
         if (ratio := cpu_ratios.get(case := job.backlog_case(), 0)) > job.max_ratio:
             yield f"{case} needs {ratio:.2f} times Flink's CPU (max {job.max_ratio})"
         if (ratio := core_ratios.get(case := job.steady_case(min(RATES)), 0)) > 1:
@@ -171,9 +163,6 @@ def missed_targets(section: Section, *_: str) -> Iterator[str]:
                 yield f"{case}: flowyarn {OVERLOADED}"
             elif (p99_ms := median(case, "p99")) >= _MAX_P99_MS:
                 yield f"{case} has a p99 latency of {p99_ms:.0f} ms (max {_MAX_P99_MS})"
-        base_us, case = median(scaled.backlog_case(2), "cpu"), scaled.backlog_case(8)
-        if base_us and (ratio := median(case, "cpu") / base_us) > _MAX_SCALED_RATIO:
-            yield f"{case} needs {ratio:.2f} times the CPU of 2 slots (max {_MAX_SCALED_RATIO})"
 
 
 def _start(system: str, job: _Job) -> Contender:
@@ -215,7 +204,6 @@ class _Trial:
 
     def __init__(self, job: _Job, broker: KafkaServer, options: Options) -> None:
         self._job, self._broker, self._options = job, broker, options
-        self._partitions = max(inputs.BACKLOG_PARTITIONS, *job.parallelisms)
         self._servers = broker.secure["bootstrap.servers"] if job.is_secure else broker.address
         self._consumer_properties = _security(broker) if job.is_secure else {}
         compression = _COMPRESSION if job.is_secure else {}
@@ -262,20 +250,14 @@ class _Trial:
 
     def _measure_backlog(self, running: Mapping[str, Contender]) -> Iterable[Series]:
         """Measure the CPU microseconds per record, with the systems taking turns."""
-        parallelisms = {self._job.backlog_case(count): count for count in self._job.parallelisms}
-        results = [
-            Series(case, name, {"cpu": []}, self._backlog_size(name))
-            for case in parallelisms
-            for name in running
-        ]
+        case = self._job.backlog_case()
+        results = [Series(case, name, {"cpu": []}, self._backlog_size(name)) for name in running]
         sizes = {_TINY_BACKLOG, *(series.records for series in results)}
         sources = {size: self._job.create_input(size, _BACKLOG_RATE) for size in sizes}
         topics = {size: self._backlog_topic(source.messages) for size, source in sources.items()}
 
         def cpu_s(series: Series, size: int) -> float:
             with self._request(topics[size], is_bounded=True) as request:
-                parallelism = {"parallelism.default": str(parallelisms[series.case])}
-                request = replace(request, configuration={**request.configuration, **parallelism})
                 seconds = running[series.system].run_bounded(request)
             if size == series.records and not series.is_checked:
                 sources[size].verify(self._read(request.output), is_bounded=True)
@@ -387,9 +369,9 @@ class _Trial:
         return [Template(statement).substitute(values) for statement in statements]
 
     def _backlog_topic(self, messages: Iterable[Message]) -> str:
-        topic = self._broker.new_topic(self._partitions)
+        topic = self._broker.new_topic(inputs.BACKLOG_PARTITIONS)
         for index, message in enumerate(messages, 1):
-            self._send(topic, self._partitions, message)
+            self._send(topic, inputs.BACKLOG_PARTITIONS, message)
             if index % 50_000 == 0:
                 self._flush()
         self._flush()

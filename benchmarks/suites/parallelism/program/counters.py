@@ -12,6 +12,8 @@ from pathlib import Path
 
 #: The environment variable that contains the `Run` as JSON.
 VARIABLE = "FLOW_BENCH_RUN"
+#: The steady rate in records per second and slot, and the skew of peers that are not synchronized.
+RATE, SKEW_MS = 1_000, 30
 
 
 @dataclass(frozen=True)
@@ -21,20 +23,18 @@ class Run:
     Attributes:
         parallelism: The number of channels of each exchange.
         is_mirrored: Whether only one slot is real.
-        skew_ms: The delay of the last mirrored peer. The delays of the others are evenly lower.
         copies: The number of independent pipelines, among which the records are divided.
-        phases: The records per second and slot of each phase, or None for a backlog.
-        phase_s: The duration of a phase.
+        phases: The names of the `Driver` methods that measure the job, in order.
+        phase_s: The checkpoint interval, and the duration of a measurement at the steady rate.
         keys: The number of keys per slot.
     """
 
     job: str
     parallelism: int
     is_mirrored: bool = True
-    skew_ms: float = 0
     copies: int = 1
-    phases: tuple[int | None, ...] = (1_000, None)
-    phase_s: float = 10
+    phases: tuple[str, ...] = ("steady", "backlog")
+    phase_s: float = 5
     keys: int = 10_000
     directory: str = ""
     echo_port: int = 0
@@ -45,14 +45,17 @@ class Run:
 
 
 class Counters(ctypes.Structure):
-    """The state of one slot. The driver sets `rate`, and the slot sets the other fields.
+    """The state of one slot. The driver sets the first three fields, and the slot sets the others.
 
     A record is `checkpointed` when a checkpoint has completed that contains its results.
+    `skew_s` is the delay of the last mirrored peer. The delays of the others are evenly lower.
     """
 
     _fields_ = (
-        ("pid", ctypes.c_int64),
         ("rate", ctypes.c_double),
+        ("skew_s", ctypes.c_double),
+        ("stops_at_barrier", ctypes.c_bool),
+        ("pid", ctypes.c_int64),
         ("records", ctypes.c_int64),
         ("checkpointed", ctypes.c_int64),
         ("longest_checkpoint_s", ctypes.c_double),

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import workloads
-from counters import VARIABLE, Run, counters
+from counters import RATE, SKEW_MS, VARIABLE, Run, counters
 
 from flowyarn.common import Configuration
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -58,10 +58,11 @@ class Driver:
         self._await(
             lambda: _total("records") > self._run.slots * workloads.initial_records(self._run)
         )
-        self._drain()
+        if workloads.initial_records(self._run):
+            self._drain()
 
-    def steady(self, rate: int) -> dict[str, float]:
-        self._set_rate(rate)
+    def steady(self) -> dict[str, float]:
+        self._set_rate(RATE)
         time.sleep(self._run.phase_s / 4)
         change = self._change(lambda: time.sleep(self._run.phase_s))
         metrics = {"cores": change["cpu_s"] / change["wall_s"] / self._run.slots}
@@ -69,22 +70,32 @@ class Driver:
             metrics["latency"] = change["latency_sum_ms"] / change["results"]
         return metrics
 
+    def skewed(self) -> dict[str, float]:
+        counters()[0].skew_s = SKEW_MS / 1000
+        metrics = self.steady()
+        counters()[0].skew_s = 0
+        return metrics
+
     def backlog(self) -> dict[str, float]:
-        """Measure from empty queues to empty queues, because they can hold seconds of work."""
+        """Measure until the queues are empty, because they can hold seconds of work.
+
+        The backlog ends at a barrier if possible, so that the slot is not idle before the next
+        checkpoint. This must be the last phase.
+        """
+        [slot], interval_s = counters(), self._run.phase_s
 
         def read_backlog() -> None:
-            self._set_rate(inf)
-            time.sleep(self._run.phase_s)
+            slot.rate, slot.longest_checkpoint_s = inf, 0
+            time.sleep(1.5 * interval_s)
+            slot.stops_at_barrier, end_s = True, time.monotonic() + interval_s
+            self._await(lambda: not slot.rate or time.monotonic() > end_s)
             self._drain()
 
-        self._drain()
-        for slot in counters():
-            slot.longest_checkpoint_s = 0
         change = self._change(read_backlog)
-        assert change["results"] in (0, change["records"]), "records were lost or duplicated"
+        assert slot.results in (0, slot.records), "records were lost or duplicated"
         return {
             "cpu": 1e6 * change["cpu_s"] / change["records"],
-            "checkpoint": max(slot.longest_checkpoint_s for slot in counters()),
+            "checkpoint": slot.longest_checkpoint_s,
         }
 
     def _change(self, action: Callable[[], None]) -> dict[str, float]:
@@ -134,8 +145,9 @@ def measure(run: Run) -> None:
     options = {
         "parallelism.default": str(run.slots),
         "pipeline.max-parallelism": str(default_max_parallelism(run.parallelism)),
-        "execution.checkpointing.interval": f"{500 * run.phase_s:.0f} ms",
+        "execution.checkpointing.interval": f"{1000 * run.phase_s:.0f} ms",
         "execution.checkpointing.dir": f"{run.directory}/checkpoints",
+        "pipeline.name": run.job,
         "restart-strategy.type": "none",
     }
     with _published(run):
@@ -143,8 +155,8 @@ def measure(run: Run) -> None:
         client = workloads.submit(env, run)
         driver = Driver(run, client)
         driver.fill()
-        for rate in run.phases:
-            print(json.dumps(driver.steady(rate) if rate else driver.backlog()), flush=True)
+        for phase in run.phases:
+            print(json.dumps(getattr(driver, phase)()), flush=True)
         client.cancel().result()
 
 

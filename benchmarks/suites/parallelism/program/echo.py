@@ -1,4 +1,4 @@
-"""A TLS server that returns all bytes to their sender, with a constant delay per connection.
+"""A TLS server that returns all bytes to their sender, with a delay per connection.
 
 It prints its port, and exits when its first connection closes.
 """
@@ -12,7 +12,7 @@ import time
 from collections import deque
 from contextlib import suppress
 
-from counters import current_run
+from counters import counters, current_run
 from mirrored_slot import certificates
 
 #: The server polls instead of blocking. Otherwise, each write of the slot would include the cost of
@@ -22,16 +22,16 @@ _WOULD_BLOCK = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 class Peer:
-    """One connection."""
+    """One connection, whose delay is a share of the current skew."""
 
-    def __init__(self, sock: ssl.SSLSocket, delay_s: float) -> None:
-        self._sock, self._delay_s = sock, delay_s
+    def __init__(self, sock: ssl.SSLSocket, share: float) -> None:
+        self._sock, self._share = sock, share
         self._delayed: deque[tuple[float, bytes]] = deque()
 
     def receive(self) -> None:
         with suppress(*_WOULD_BLOCK):
             while data := self._sock.recv(1 << 16):
-                self._delayed.append((time.monotonic() + self._delay_s, data))
+                self._delayed.append((time.monotonic() + self._share * counters()[0].skew_s, data))
             raise ConnectionResetError
 
     def send_due(self) -> bool:
@@ -54,8 +54,7 @@ def serve() -> None:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             sock = context.wrap_socket(plain, server_side=True)
             sock.setblocking(False)
-            delay_s = run.skew_ms / 1000 * peer / (run.parallelism - 1)
-            selector.register(sock, selectors.EVENT_READ, Peer(sock, delay_s))
+            selector.register(sock, selectors.EVENT_READ, Peer(sock, peer / (run.parallelism - 1)))
     sending: set[Peer] = set()
     while True:
         time.sleep(_POLL_INTERVAL_S)

@@ -28,6 +28,7 @@ _COLUMN_ROWS_MAX = 10_000
 #: A prime that scatters consecutive numbers over the keys.
 _SCATTER = 1_000_003
 _ORDERS_PER_CUSTOMER = 5
+_SLOW_CALL_S = 0.01
 _CHANNELS = ("web", "shop", "phone")
 _LONG, _STRING = Types.LONG(), Types.STRING()
 _TYPES = {
@@ -67,6 +68,22 @@ def _sleepers() -> list[Callable[[], None]]:
     return callbacks
 
 
+@cache
+def _channels() -> Any:
+    import pyarrow as pa
+
+    return pa.array(_CHANNELS * _COLUMN_ROWS_MAX)
+
+
+@cache
+def _schema(table: str) -> tuple[Any, list[Any]]:
+    """Return the Arrow schema of a table, and the types of its columns."""
+    from flowyarn.records.arrow import arrow_schema
+
+    schema = arrow_schema(_TYPES[table])
+    return schema, schema.types
+
+
 class Generator(base.Source):
     """A source of one of the tables in `_TYPES`, at the rate that the driver sets."""
 
@@ -97,7 +114,8 @@ class _Reader(base.SourceReader[Any]):
         self._emitted = self._checkpointed = self._interval = 0
         self._due = self._rate = 0.0
         self._snapshots: dict[int, tuple[float, int]] = {}
-        self._payments = list(map(self._payment, range(1 << 14))) if table == "payments" else []
+        pool = range((1 << 14) // self._run.copies if table == "payments" else 0)
+        self._payments = list(map(self._payment, pool))
         _sleepers().append(context.wake)
 
     def poll_next(self, max_rows: int) -> base.SplitBatch | base.InputStatus:
@@ -142,8 +160,6 @@ class _Reader(base.SourceReader[Any]):
         import numpy as np
         import pyarrow as pa
 
-        from flowyarn.records.arrow import arrow_schema
-
         numbers = np.arange(self._emitted, self._emitted + count)
         if self._table == "orders" and self._rate != inf:
             # Only a steady rate updates old orders. Longer queues would merge more of the updates.
@@ -152,18 +168,28 @@ class _Reader(base.SourceReader[Any]):
         if self._table == "buyers":
             columns = [ids, ids // 10]
         else:
-            keys, channels = ids * _SCATTER % self._keys, pa.array(_CHANNELS).take(numbers % 3)
-            columns = [ids, keys, channels, numbers % 1_000]
+            channels = _channels().slice(int(numbers[0]) % len(_CHANNELS), count)
+            columns = [ids, ids * _SCATTER % self._keys, channels, numbers % 1_000]
             if self._table == "sales":
-                columns = [*columns[1:], np.full(count, int(1e6 * now_s), "datetime64[us]")]
-        row_type = _TYPES[self._table]
-        return RecordBatch.from_columns(pa.record_batch(columns, arrow_schema(row_type)), row_type)
+                columns = [*columns[1:], 0 * numbers + int(1e6 * now_s)]
+        schema, types = _schema(self._table)
+        # With `pa.array`, a small batch would cost more to generate than to process.
+        arrays = [
+            pa.Array.from_buffers(kind, count, [None, pa.py_buffer(values)])
+            if isinstance(values, np.ndarray)
+            else values
+            for values, kind in zip(columns, types, strict=True)
+        ]
+        batch = pa.RecordBatch.from_arrays(arrays, schema=schema)
+        return RecordBatch.from_columns(batch, _TYPES[self._table])
 
     def has_caught_up(self) -> bool:
         return self._due < 1
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
         self._snapshots[checkpoint_id] = time.monotonic(), self._emitted
+        if self._counters.stops_at_barrier:
+            self._counters.rate = 0
         return []
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
@@ -193,6 +219,11 @@ class Balance(KeyedProcessFunction):
         yield {"reference": payment["reference"], "account": ctx.get_current_key(), "sum": cents}
 
 
+def _wait(payment: Any) -> Any:
+    time.sleep(_SLOW_CALL_S)
+    return payment
+
+
 class Stopwatch(base.Sink):
     """A sink that counts the results and sums their latencies."""
 
@@ -214,7 +245,7 @@ class _StopwatchWriter(base.SinkWriter):
 
 def initial_records(run: Run) -> int:
     """Return the records per slot after which the work per record no longer changes."""
-    return run.keys * {"keyed": 1, "window": 0, "join": 1 + _ORDERS_PER_CUSTOMER}[run.job]
+    return run.keys * {"keyed": 1, "join": 1 + _ORDERS_PER_CUSTOMER}.get(run.job, 0)
 
 
 def submit(env: StreamExecutionEnvironment, run: Run) -> Any:
@@ -224,11 +255,13 @@ def submit(env: StreamExecutionEnvironment, run: Run) -> Any:
         watermarks = watermarks or WatermarkStrategy.no_watermarks()
         return env.from_source(Generator(table), watermarks, table)
 
-    if run.job == "keyed":
+    if run.job in ("keyed", "slow"):
         watermarks = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_seconds(1))
-        payments = read("payments", watermarks).map(lambda line: json.loads(line))
-        balances = payments.key_by(lambda payment: payment["payer"]["account"]).process(Balance())
-        balances.map(lambda balance: json.dumps(balance), _STRING).sink_to(Stopwatch())
+        for _ in range(run.copies):
+            payments = read("payments", watermarks).map(lambda line: json.loads(line))
+            by_account = payments.key_by(lambda payment: payment["payer"]["account"])
+            results = by_account.map(_wait) if run.job == "slow" else by_account.process(Balance())
+            results.map(lambda result: json.dumps(result), _STRING).sink_to(Stopwatch())
         return env.execute_async(run.job)
 
     from flowyarn.table import Schema, StreamTableEnvironment

@@ -183,7 +183,7 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
         ]
         pq.write_table(pa.table(arrays, names=[*columns]), Path(directory, "rows"))
         # On a busy machine, a source may emit only small batches, which are not vectorized.
-        with patch.object(calc, "_COLUMN_ROWS_MIN", 1):
+        with patch.object(calc, "COLUMN_ROWS_MIN", 1):
             results = collect_all(both, declare, _comparable, options)
     for number, kind in enumerate(kinds):
         text = difference(results[2 * number], results[2 * number + 1])

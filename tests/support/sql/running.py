@@ -107,7 +107,7 @@ def run_together(
     with tempfile.TemporaryDirectory(prefix="fy-sql-") as directory:
         written = sinks or Lines(Path(directory, "out"), setting.accepts)
         job = _Job(tables, views, queries, setting, written, Path(directory))
-        vectorizing = patch.object(calc, "_COLUMN_ROWS_MIN", 1)
+        vectorizing = patch.object(calc, "COLUMN_ROWS_MIN", 1)
         with vectorizing if setting.vectorizes_small_batches else nullcontext():
             job.run()
         return [

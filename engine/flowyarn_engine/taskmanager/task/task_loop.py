@@ -253,7 +253,7 @@ class TaskLoop:
         """Run one slice of a task, and return whether more work is ready."""
         entry.is_woken, entry.flush_ms = False, -inf
         task = entry.task
-        if task is None:
+        if task is None or entry.state in (pb.FAILED, pb.CANCELED):  # see `_flush_others`
             return False
         if entry.guard.cancelled:
             self._cancel(entry)
@@ -274,9 +274,8 @@ class TaskLoop:
                 return True
             expected_slice_ms = inf if task.single_record_mode else entry.slice_ms
             if expected_slice_ms > WAITS_MS:
-                for other in self._running:
-                    assert other.task is not None, "a running entry has a task"
-                    other.task.flush_due(started_ms + expected_slice_ms)
+                self._flush_others(entry, started_ms + expected_slice_ms)
+                task.flush_due(started_ms + expected_slice_ms)
             # While calls are deferred, use minimal slices. With a backlog and a slow function, a
             # full slice always ends amid a batch, so timers would never fire.
             outcome = task.run_slice(started_ms + (0 if entry.waiting else self._turn_ms))
@@ -304,6 +303,20 @@ class TaskLoop:
             return True
         # Input that arrived during the time slice has already woken the task.
         return outcome is Outcome.MORE
+
+    def _flush_others(self, entry: _Entry, until_ms: float) -> None:
+        """Flush the other tasks' output that is due by `until_ms`.
+
+        A failed flush loses records. It must fail their task, which may be in another region.
+        """
+        for other in [other for other in self._running if other is not entry]:
+            assert other.task is not None, "a running entry has a task"
+            current.task = other.info
+            try:
+                other.task.flush_due(until_ms)
+            except BaseException as error:
+                self._on_error(other, error)
+        current.task = entry.info
 
     def _flush_all(self, is_thread_idle: bool) -> bool:
         """Emit the buffered output of waiting tasks, and return whether more work may be ready."""

@@ -86,9 +86,9 @@ class Harness:
     def messages_of_kind(self, kind: str) -> list[pb.FromSlot]:
         return [message for message in self.said_all if message.WhichOneof("message") == kind]
 
-    def deploy(self) -> None:
+    def deploy(self, attempt_id: str = "attempt", edge: int = 0) -> None:
         """Deploy a source task if checkpointing is enabled, or else a task with an empty input."""
-        deployment = pb.TaskDeployment(attempt=pb.ExecutionAttempt(id="attempt"))
+        deployment = pb.TaskDeployment(attempt=pb.ExecutionAttempt(id=attempt_id))
         deployment.vertex.name = "Map"
         for index, name in enumerate(self._blobs):
             deployment.vertex.operators.add(id=name, name="Map", blob=name, parent=index - 1)
@@ -96,8 +96,8 @@ class Harness:
             deployment.checkpointing.inline_bytes_max = 1000
         else:
             deployment.vertex.parallelism = 1
-            deployment.edges.add(index=0)
-            deployment.gates.add(edge=0, producer_parallelism=1)
+            deployment.edges.add(index=edge)
+            deployment.gates.add(edge=edge, producer_parallelism=1)
         deploy = pb.DeployTasks(tasks=[deployment])
         self.loop.deliver(pb.ToSlot(deploy_tasks=deploy))
 
@@ -413,3 +413,19 @@ def test_other_tasks_on_the_thread_flush_their_output_before_a_blocking_function
     for instance in (harness, other):
         instance.shut_down()
         instance.loop.run()
+
+
+def test_flush_before_a_slow_slice_fails_the_task_that_owns_the_output(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    harness = Harness(MapSpec(function=ClosingMap()))
+    harness.deploy("slow")
+    harness.deploy("owner", edge=1)
+    harness.loop._mailbox.drain()
+    slow, owner = harness.loop._running
+    slow.slice_ms = 1_000
+    monkeypatch.setattr(owner.task, "flush_due", lambda _: harness.fail(ValueError("no key")))
+    harness.loop._run_task(slow)
+    assert (slow.state, owner.state) == (pb.RUNNING, pb.FAILED)
+    harness.shut_down()
+    harness.loop.run()

@@ -76,6 +76,8 @@ MERGED_ROWS_MAX: Final = 16_384
 #: The number of times per flush period that the thread of a task looks for new input. Waking up for
 #: each of many producers would cost more than processing their records.
 POLLS_PER_PERIOD: Final = 20
+#: The limit for long buffer timeouts. Full batches, barriers and credit also wait for a poll.
+POLL_INTERVAL_MS_MAX: Final = 25
 
 
 class BarrierHandler(Protocol):
@@ -185,8 +187,9 @@ class Task:
         flush_period_ms = gate.period_ms if gate is not None else 0
         #: The time between two bursts of input.
         self._period_ms = flush_period_ms or info.buffer_timeout_ms
+        poll_interval_ms = min(self._period_ms / POLLS_PER_PERIOD, POLL_INTERVAL_MS_MAX)
         #: The minimum time between two wakeups of the task's thread by input.
-        self.poll_interval_ms = self._period_ms / POLLS_PER_PERIOD * (width > VERY_WIDE_CHANNELS)
+        self.poll_interval_ms = poll_interval_ms if width > VERY_WIDE_CHANNELS else 0.0
         self._burst = BurstDetector(width if self._is_wide else 0, self._period_ms)
         self._has_taken_input = False
         self._valve = (
@@ -725,7 +728,7 @@ class Task:
         self.gate.took(0, started.elapsed_s())
 
     def pass_on_partitions(self) -> None:
-        """Send the output that the partitions buffer only as long as the task has work."""
+        """Flush the partitions that are waiting for the task to become idle."""
         for partition in self.partitions:
             partition.pass_on()
 

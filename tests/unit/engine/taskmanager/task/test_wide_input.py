@@ -7,17 +7,19 @@ from collections.abc import Iterator
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from flowyarn.common import Types
 from flowyarn.datastream.functions import CoProcessFunction
 from flowyarn.datastream.operator_specs import CoProcessSpec
 from flowyarn.records.arrow import columns_from_rows
 from flowyarn.records.batch import RecordBatch
+from flowyarn.system.clock import ManualClock
 from flowyarn_engine.network.elements import Barrier, Batch, Watermark
 from flowyarn_engine.network.packed_batch import pack
 from flowyarn_engine.taskmanager.task.batch_size import BatchSize
 from flowyarn_engine.taskmanager.task.burst import BurstDetector
-from flowyarn_engine.taskmanager.task.task import Outcome
+from flowyarn_engine.taskmanager.task.task import Outcome, Task
 from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, flat, make_task, rows
 
 WIDTH = 8
@@ -116,3 +118,9 @@ def test_burst_detector_adapts_to_the_gaps_between_producers() -> None:
     for tick in range(5, 50):
         detector.on_input(100 * tick, 100 * tick)
     assert detector.end_ms - 4_900 < 1
+
+
+def test_long_buffer_timeout_does_not_delay_input_and_credit() -> None:
+    task, _ = make_task(CoProcessSpec(function=Observe()), Gate(*[0] * 128, 1))
+    info = replace(task.info, buffer_timeout_ms=60_000)
+    assert Task(info, task.chain, task.gate, [], task.guard, ManualClock()).poll_interval_ms <= 25

@@ -1,7 +1,7 @@
 """The result partition of one output edge: a partitioner and a buffer per channel.
 
-Small batches are collected before they are partitioned, because partitioning has a cost for each
-channel that receives records. A buffered batch is sent in these cases:
+A wide exchange collects small batches before it partitions them, because partitioning has a cost
+for each channel that receives records. A buffered batch is sent in these cases:
 
 - The batch is full (see batch_buffer.py). Several full batches may be sent together.
 - The edge's buffer timeout has expired. All channels share one deadline.
@@ -15,7 +15,9 @@ Only the task's thread may use a partition, except for the callbacks from channe
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable
+from itertools import accumulate
 from math import inf
 from threading import RLock
 from typing import Final
@@ -45,12 +47,12 @@ ROWS_TOGETHER: Final = 4096
 #: consumer that shares the producer's thread could start on that record and block the producer.
 FIRST_ROWS: Final = 2
 
-#: A task emits at least this many records at once, or one per channel if that is less. Fewer would
+#: The minimum result of `batch_rows`, unless the partition has fewer channels. Fewer records would
 #: leave slow consumers idle. One per channel would delay barriers in proportion to the parallelism.
 SPREAD_ROWS: Final = 16
 
-#: Batches are collected until each channel gets about this many records, by `has_rows`, or until
-#: they reach `COLLECTED_BYTES_MAX`.
+#: Batches are collected until each channel gets about this many records, or until they reach
+#: `COLLECTED_BYTES_MAX`. The key is the batch's `has_rows`.
 COLLECTED_ROWS: Final = {True: 64, False: 256}
 COLLECTED_BYTES_MAX: Final = 8 << 20
 
@@ -133,6 +135,8 @@ class ChannelResultPartition:
         #: For each buffer, the number of rows that its channels may still be holding back in order
         #: to send them in one write with later rows.
         self._held_rows = [0] * len(self._groups)
+        #: For each buffer, the number of records since the last call of `_usual_rows`.
+        self._recent_rows = [0] * len(self._groups)
         self._waiting: set[int] = set()
         self._due_ms: float | None = None
         #: The number of records emitted so far, counted once per target channel.
@@ -259,12 +263,20 @@ class ChannelResultPartition:
         """Return the batch size without recent backpressure.
 
         The buffers of many channels could hold seconds of their consumers' work before the first
-        one is full. A wide partition therefore always uses the size that most consumers request.
+        one is full. A wide partition therefore uses the median of the requested sizes. The median
+        is weighted by recent records, because a consumer without input has an outdated estimate.
         """
         if not self._is_wide:
             return ROWS_MAX
-        sizes = sorted([size for channel in self.channels if (size := channel.batch_rows)])
-        return sizes[len(sizes) // 2] if sizes else self._rows_max
+        recent_rows, self._recent_rows = self._recent_rows, [0] * len(self._groups)
+        requests = sorted(
+            (size, rows)
+            for channels, rows in zip(self._groups, recent_rows, strict=True)
+            for channel in channels
+            if rows and (size := channel.batch_rows)
+        )
+        totals = list(accumulate([rows for _, rows in requests]))
+        return requests[bisect_right(totals, totals[-1] // 2)][0] if requests else self._rows_max
 
     def _schedule_flush(self) -> None:
         if self._timeout_ms == 0:
@@ -303,9 +315,11 @@ class ChannelResultPartition:
         is_scattered = self._is_wide and len(batch) < COLLECTED_ROWS[False] * len(shares)
         row_bytes = approximate_bytes(batch) // len(batch) if is_scattered else 0
         for group, share in shares:
+            rows = len(share)
+            self._recent_rows[group] += rows
             if isinstance(share, PackedBatch):
                 self._send_packed(group, share)
-            elif self._buffers[group].add(share, self._rows_max, row_bytes * len(share)):
+            elif self._buffers[group].add(share, self._rows_max, row_bytes * rows):
                 self._send_full(group, share.has_rows)
             else:
                 self._waiting.add(group)

@@ -417,3 +417,16 @@ def test_buffering_preserves_the_position_of_each_record(channels: int, kind: st
         ]
         actual = flattened(sink.sent[: sink.written])
         assert positions([*actual, "end"]) == positions([*expected, "end"])
+
+
+def test_consumers_without_recent_records_do_not_limit_the_batches_of_a_hot_key() -> None:
+    fixture = Fixture(8, "HASH", key=BucketKey((0,)))
+    for sink in fixture.sinks:
+        sink.batch_rows = 0.1  # measured on a slow first call
+    fixture.sinks[0].batch_rows = 1_000
+    partition = fixture.attach().partition
+    partition.emit(rows(*[(bucket,) for bucket in range(8)]))
+    for _ in range(3):
+        partition.emit(rows(*[(0,)] * partition.batch_rows()))
+        fixture.clock.advance(BACKPRESSURE_EXPIRY_MS)
+    assert partition.batch_rows() >= 1_000

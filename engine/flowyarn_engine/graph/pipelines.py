@@ -17,6 +17,7 @@ from flowyarn.datastream.operator_specs import (
     SourceSpec,
     TimestampsAndWatermarksSpec,
 )
+from flowyarn.datastream.transformations import FieldKey, FieldSelector, PartitionerSpec
 from flowyarn_engine.graph import job_graph_pb2 as pb
 from flowyarn_engine.graph.chaining import Chain
 
@@ -26,8 +27,8 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
 
     A vertex joins its producer's pipeline if it has exactly one producer and is that producer's
     only consumer. In streaming mode, a vectorized query operator with several producers also takes
-    over each pipeline that cannot block and has no other consumer. Finally, all streaming pipelines
-    that cannot block become one.
+    over each pipeline that cannot block and has no other consumer. Finally, the streaming pipelines
+    of queries become one, unless they can block or call user code.
     """
     producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
     consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
@@ -46,10 +47,44 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
             pipelines = {key: number if old in merged else old for key, old in pipelines.items()}
         if any(_may_block(operator.node.transformation.spec) for operator in chain.operators):
             blocking.add(pipelines[vertex.id])
-    shared = set() if graph.batch else set(pipelines.values()) - blocking
+    shared = set() if graph.batch else _query_pipelines(list(pipelines.values()), chains) - blocking
     for vertex in graph.vertices:
         number = pipelines[vertex.id]
         vertex.pipeline = min(shared) if number in shared else number
+
+
+def _query_pipelines(numbers: Sequence[int], chains: Sequence[Chain]) -> set[int]:
+    """Return the pipelines that have a query operator and no DataStream callbacks.
+
+    A source without a query is excluded because its deserialization schema may be user code.
+    """
+    queries, excluded = set(), set()
+    for number, chain in zip(numbers, chains, strict=True):
+        specs = [operator.node.transformation.spec for operator in chain.operators]
+        partitioners = [  # the key selector of a query operator is built in
+            edge.partitioner
+            for _, edge in chain.out_edges
+            if not isinstance(edge.target.transformation.spec, BatchFunctionSpec)
+        ]
+        if any(isinstance(spec, CalcSpec | BatchFunctionSpec) for spec in specs):
+            queries.add(number)
+        if any(map(_has_watermark_callback, specs)) or any(map(_has_key_callback, partitioners)):
+            excluded.add(number)
+    return queries - excluded
+
+
+def _has_watermark_callback(spec: OperatorSpec) -> bool:
+    if not isinstance(spec, SourceSpec | TimestampsAndWatermarksSpec):
+        return False
+    strategy = spec.watermark_strategy if isinstance(spec, SourceSpec) else spec.strategy
+    return strategy is not None and (
+        (strategy.timestamp_assigner is not None and strategy.taken_field is None)
+        or (strategy.generates_watermarks and strategy.max_out_of_orderness_ms is None)
+    )
+
+
+def _has_key_callback(spec: PartitionerSpec) -> bool:
+    return spec.custom is not None or not isinstance(spec.key, FieldKey | FieldSelector | None)
 
 
 def _may_block(spec: OperatorSpec) -> bool:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flowyarn.common import Types
+from flowyarn.common import Row, Types, WatermarkStrategy
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.io.base import Source
 from flowyarn.table import DataTypes, StreamTableEnvironment
@@ -67,3 +67,34 @@ def test_pipelines_share_a_thread_unless_they_can_block() -> None:
     inserts.attach_as_datastream()
     graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
     assert sorted(Counter(vertex.pipeline for vertex in graph.vertices).values()) == [2, 2, 2, 6]
+
+
+def fetched(record: Any, *_: Any) -> int:
+    raise AssertionError("the job does not run")
+
+
+@pytest.mark.parametrize(("callback", "threads"), [("", 1), ("assigner", 2), ("key selector", 5)])
+def test_queries_with_datastream_callbacks_share_no_thread(callback: str, threads: int) -> None:
+    env = StreamExecutionEnvironment.get_execution_environment().set_parallelism(1)
+    t_env = StreamTableEnvironment.create(env)
+    t_env.execute_sql("CREATE TABLE sums (n INT) WITH ('connector' = 'blackhole')")
+    inserts, strategy = t_env.create_statement_set(), WatermarkStrategy.for_monotonous_timestamps()
+    if callback == "assigner":
+        strategy = strategy.with_timestamp_assigner(fetched)
+    for _ in range(2):
+        stream = env.from_collection([Row(1)], Types.ROW_NAMED(["f0"], [Types.INT()]))
+        stream = stream.assign_timestamps_and_watermarks(strategy)
+        if callback == "key selector":
+            stream.key_by(fetched).print().set_parallelism(2)
+        table = t_env.from_data_stream(stream)
+        inserts.add_insert_sql(f"INSERT INTO sums SELECT SUM(f0 + 1) FROM {table}")
+    inserts.attach_as_datastream()
+    graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
+    assert len({vertex.pipeline for vertex in graph.vertices}) == threads
+
+
+def test_sources_without_a_query_share_no_thread() -> None:
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.from_collection([1]).union(env.from_collection([2])).print()
+    graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
+    assert len({vertex.pipeline for vertex in graph.vertices}) == 3

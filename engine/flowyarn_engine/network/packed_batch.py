@@ -44,7 +44,7 @@ _INT32_BYTES, _INT64_BYTES = 4, 8
 
 
 def can_pack(column_type: pa.DataType) -> bool:
-    """Return whether a type can be packed, unlike dictionaries and types that SQL does not use."""
+    """Return whether a type can be packed. For example, dictionaries and the null type cannot."""
     if column_type.id == _STRUCT or column_type.id in _LISTS:
         return all(map(can_pack, _child_types(column_type)))
     if column_type.id in _VARIABLE_SIZE or pa.types.is_decimal(column_type):

@@ -20,7 +20,7 @@ _TIMEOUTS_MAX: Final = 5
 
 
 def flush_period_ms(channels: int, timeout_ms: int) -> int:
-    """Return the minimum average time between two flushes of a partition, or 0 for no minimum.
+    """Return the time between two regular flushes of a partition, or 0 if it has no period.
 
     Example:
         >>> [flush_period_ms(channels, 100) for channels in (64, 65, 128, 256, 512)]

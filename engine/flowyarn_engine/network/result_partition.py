@@ -47,7 +47,7 @@ ROWS_TOGETHER: Final = 4096
 #: consumer that shares the producer's thread could start on that record and block the producer.
 FIRST_ROWS: Final = 2
 
-#: The minimum result of `batch_rows`, unless the partition has fewer channels. Fewer records would
+#: The minimum result of `batch_rows`, unless fewer channels are in use. Fewer records would
 #: leave slow consumers idle. One per channel would delay barriers in proportion to the parallelism.
 SPREAD_ROWS: Final = 16
 
@@ -55,6 +55,9 @@ SPREAD_ROWS: Final = 16
 #: `COLLECTED_BYTES_MAX`. The key is the batch's `has_rows`.
 COLLECTED_ROWS: Final = {True: 64, False: 256}
 COLLECTED_BYTES_MAX: Final = 8 << 20
+
+#: A channel can receive this many records of a batch by chance, without a hot key.
+_CHANCE_ROWS: Final = 6
 
 #: After this many milliseconds without backpressure, a producer assumes that its consumers have
 #: caught up.
@@ -137,6 +140,8 @@ class ChannelResultPartition:
         self._held_rows = [0] * len(self._groups)
         #: For each buffer, the number of records since the last call of `_usual_rows`.
         self._recent_rows = [0] * len(self._groups)
+        #: The number of buffers that a batch is expected to fill. A hot key lowers it.
+        self._spread = len(self._groups)
         self._waiting: set[int] = set()
         self._due_ms: float | None = None
         #: The number of records emitted so far, counted once per target channel.
@@ -155,7 +160,7 @@ class ChannelResultPartition:
             batch = self._combine(batch)
         groups, collected = len(self._groups), self._collected
         self.records_out += len(batch) * (len(self.channels) // groups)
-        enough_rows = groups * min(COLLECTED_ROWS[batch.has_rows], self._rows_max)
+        enough_rows = min(groups * COLLECTED_ROWS[batch.has_rows], self._spread * self._rows_max)
         if not collected and (not self._is_wide or len(batch) >= enough_rows):
             self._distribute(batch)
         else:
@@ -199,7 +204,7 @@ class ChannelResultPartition:
     def batch_rows(self) -> int:
         """Return how many records the task should emit at once.
 
-        The result is the current batch size times the number of channels, at most `ROWS_MAX`. Under
+        The result is the current batch size times the channels in use, at most `ROWS_MAX`. Under
         backpressure, the batch size is the size that the slow consumer requests.
 
         The multiplication provides a batch for every consumer. A consumer that shares this task's
@@ -221,7 +226,7 @@ class ChannelResultPartition:
             self._rows_max = max(
                 self._first_rows, min([channel.batch_rows for channel in self.channels])
             )
-        channels = len(self.channels)
+        channels = self._spread * (len(self.channels) // max(len(self._groups), 1))
         return int(min(max(self._rows_max * channels, min(channels, SPREAD_ROWS)), ROWS_MAX))
 
     def flush(self) -> None:
@@ -314,8 +319,10 @@ class ChannelResultPartition:
         # Estimating the size of each share would cost more than the share's few records.
         is_scattered = self._is_wide and len(batch) < COLLECTED_ROWS[False] * len(shares)
         row_bytes = approximate_bytes(batch) // len(batch) if is_scattered else 0
+        largest_rows = 0
         for group, share in shares:
-            rows = len(share)
+            if (rows := len(share)) > largest_rows:
+                largest_rows = rows
             self._recent_rows[group] += rows
             if isinstance(share, PackedBatch):
                 self._send_packed(group, share)
@@ -323,8 +330,20 @@ class ChannelResultPartition:
                 self._send_full(group, share.has_rows)
             else:
                 self._waiting.add(group)
+        if self._is_wide:
+            self._update_spread(len(batch), largest_rows)
         if batch.watermarks and len(shares) < len(self._groups):
             self._watermark_other_channels({group for group, _ in shares}, batch.watermarks[-1][1])
+
+    def _update_spread(self, rows: int, largest_rows: int) -> None:
+        """Size further batches so that no consumer receives more than twice its requested size.
+
+        For example, if one of 512 consumers received about a tenth of the records, the next batch
+        has 20 times the requested size instead of 512 times.
+        """
+        excess_rows = largest_rows - _CHANCE_ROWS
+        spread = 2 * rows // excess_rows if excess_rows > 0 else 2 * self._spread
+        self._spread = min(spread, len(self._groups))
 
     def _watermark_other_channels(self, served: set[int], timestamp_ms: int) -> None:
         """Buffer a watermark for the channels that did not receive it with records."""

@@ -412,9 +412,10 @@ class TaskLoop:
         """Wait for mail, data, or the next timer, flush or metrics report."""
         now_ms = self._clock.monotonic_ms()
         sleep_s = self._sleep_s(now_ms)
-        # Input is ignored for a while, so that the input of many producers accumulates.
+        # Input is ignored for a while, so that the input of many producers accumulates. A
+        # backpressured task needs its credit at once.
         deaf_s = min(sleep_s, (self._woke_ms + self._poll_interval_ms - now_ms) / 1000)
-        if deaf_s > 0:
+        if deaf_s > 0 and all([entry.outcome is Outcome.IDLE for entry in self._running]):
             time.sleep(deaf_s)
             sleep_s -= deaf_s
         self._mailbox.wait(sleep_s)

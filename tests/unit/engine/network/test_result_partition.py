@@ -371,6 +371,26 @@ def test_wide_partition_limits_its_buffers_also_without_backpressure() -> None:
     assert {len(batch) for sink in fixture.sinks for batch in sink.records()} == {10}
 
 
+@pytest.mark.parametrize("channels", [32, 512])
+def test_hot_key_does_not_multiply_the_batches_of_its_consumer(channels: int) -> None:
+    rng, fixture = random.Random(0), Fixture(channels, "HASH", key=BucketKey((0,)))
+    for sink in fixture.sinks:
+        sink.batch_rows = 20
+    partition = fixture.attach().partition
+
+    def emit(hot_share: float) -> None:
+        draws = range(partition.batch_rows())
+        keys = [rng.randrange(channels) * (rng.random() >= hot_share) for _ in draws]
+        partition.emit(rows(*zip(keys)))
+
+    for _ in range(6):
+        emit(hot_share=0.9)
+    assert max(map(len, fixture.sinks[0].records()[1:])) <= 60
+    for _ in range(10):
+        emit(hot_share=0)
+    assert partition.batch_rows() == 20 * channels
+
+
 def test_slow_consumers_limit_the_records_of_all_channels_together() -> None:
     fixture = Fixture(512)
     for sink in fixture.sinks:

@@ -12,6 +12,7 @@ records are late.
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable, Iterator
 from itertools import groupby, pairwise
@@ -42,6 +43,10 @@ _HELD_FLUSH_MS: Final = 25
 _HOLD_MS: Final = 5_000
 #: Converting this many records to rows costs less than a call of the function.
 _CONVERTED_ROWS_MAX: Final = 128
+
+#: Held during the calls of functions without user code. Such calls release the GIL hundreds of
+#: times, so concurrent calls of many pipelines would mostly pass the GIL from core to core.
+_VECTORIZED_CALL: Final = threading.Lock()
 
 #: Records, and the time that had been reached when they arrived.
 Arrival = tuple[RecordBatch, int]
@@ -246,7 +251,8 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
         now_ms = self.context.clock.monotonic_ms
         while True:
             started_ms = now_ms() - 1000 * time.thread_time()
-            batch = next(batches, None)
+            with _VECTORIZED_CALL:
+                batch = next(batches, None)
             self._waited_ms += max(0.0, now_ms() - 1000 * time.thread_time() - started_ms)
             if batch is None:
                 return

@@ -21,7 +21,7 @@ DEBLOAT_TARGET_S: Final = 0.2
 SHARE_S_MIN: Final = 0.004
 
 #: The limit of that growth, which bounds the delay of a barrier at any parallelism.
-DEBLOAT_TARGET_S_MAX: Final = 0.8
+DEBLOAT_TARGET_S_MAX: Final = 0.5
 
 #: The largest record limit that a network frame can report to a producer. It means "no limit".
 ROWS_MAX: Final = 1 << 31

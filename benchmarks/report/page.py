@@ -63,6 +63,7 @@ _METRICS = {
     "memory": "Memory",
     "bytes": "HDFS traffic",
     "latency": "Mean latency",
+    "barrier": "Longest barrier delay",
     "checkpoint": "Longest checkpoint",
 }
 #: The metrics whose name in a sentence differs from their title in a table.
@@ -297,6 +298,7 @@ def _parallelism(section: Section) -> str:
         "cores": "cores per slot at 1,000 records/s",
         "latency": "ms at 1,000 records/s",
         "cpu": f"{_PER_RECORD} on a backlog",
+        "barrier": "s on a backlog",
         "checkpoint": "s on a backlog",
     }
     layout = replace(_LAYOUTS["parallelism"], units=units, peers=(BASELINE,))

@@ -59,6 +59,7 @@ class Counters(ctypes.Structure):
         ("records", ctypes.c_int64),
         ("checkpointed", ctypes.c_int64),
         ("longest_checkpoint_s", ctypes.c_double),
+        ("longest_barrier_s", ctypes.c_double),
         ("results", ctypes.c_int64),
         ("latency_sum_ms", ctypes.c_double),
     )

@@ -85,7 +85,7 @@ class Driver:
         [slot], interval_s = counters(), self._run.phase_s
 
         def read_backlog() -> None:
-            slot.rate, slot.longest_checkpoint_s = inf, 0
+            slot.rate, slot.longest_checkpoint_s, slot.longest_barrier_s = inf, 0, 0
             time.sleep(1.5 * interval_s)
             slot.stops_at_barrier, end_s = True, time.monotonic() + interval_s
             self._await(lambda: not slot.rate or time.monotonic() > end_s)
@@ -95,6 +95,7 @@ class Driver:
         assert slot.results in (0, slot.records), "records were lost or duplicated"
         return {
             "cpu": 1e6 * change["cpu_s"] / change["records"],
+            "barrier": slot.longest_barrier_s,
             "checkpoint": slot.longest_checkpoint_s,
         }
 

@@ -11,18 +11,21 @@ This module replaces classes of the engine. It must also work with the baseline 
 from __future__ import annotations
 
 import socket
+import time
 from functools import partial
 from typing import Any
 
-from counters import current_run
+from counters import counters, current_run
 
 from flowyarn_engine.graph.channels import POINTWISE
 from flowyarn_engine.network import connect, transport
 from flowyarn_engine.network.handshake import Identity
 from flowyarn_engine.network.producers import InputChannel
+from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.rpc.certificates import Certificates, issue_certificates
 from flowyarn_engine.rpc.control_pb2 import DataAddress
 from flowyarn_engine.taskmanager.process import slot_process
+from flowyarn_engine.taskmanager.task import task_factory
 
 
 def certificates() -> Certificates:
@@ -84,6 +87,15 @@ class MirroredDataPlane(connect.DataPlane):
         super()._requested((0, edge, peer), sink)
 
 
+class TimedChain(Chain):
+    """A chain that records the time from the start of a checkpoint to its own snapshot."""
+
+    def snapshot(self, checkpoint: Any) -> Any:
+        [slot], delay_s = counters(), time.time() - checkpoint.timestamp_ms / 1000
+        slot.longest_barrier_s = max(slot.longest_barrier_s, delay_s)
+        return super().snapshot(checkpoint)
+
+
 def _address(peer: int) -> DataAddress | None:
     return DataAddress(slot_id=str(peer)) if peer else None
 
@@ -99,4 +111,5 @@ def main(connection: socket.socket) -> int:
     vars(transport).update(_on_this_machine=lambda _: False)  # disables shared memory
     if current_run().is_mirrored:
         vars(slot_process).update(DataPlane=MirroredDataPlane)
+        vars(task_factory).update(Chain=TimedChain)
     return slot_process.main(connection)

@@ -372,20 +372,25 @@ def test_checkpoint_is_declined_if_shared_files_cannot_be_stored(tmp_path: Path)
     played.task.abandon()
 
 
-def test_native_savepoint_is_declined_if_a_local_file_is_corrupt(tmp_path: Path) -> None:
+def test_native_savepoint_is_declined_if_a_local_file_is_corrupt(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Local copies are hard links, so RocksDB's files must be on the same file system.
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     job = f"memory:/{tmp_path}"
     for name in ("shared", "intact", "corrupt"):
         files_of(job).make_directories(f"{job}/{name}")
     spec, options = CASES["state and timers on disk"]
     played = Played(spec, gate := Gate(0), directory=job, incremental=True, **options)
-    played.task.local_state = LocalState([str(tmp_path)])
+    (copies := tmp_path / "copies").mkdir()
+    played.task.local_state = LocalState([str(copies)])
     gate.elements.append((0, timed((1, 1))))
     for barrier in (BARRIER, Barrier(2, 0, base_id=1, savepoint=f"{job}/intact", native=True)):
         gate.elements.append((0, barrier))
         played.run()
         played.acknowledged()
 
-    [copy] = tmp_path.glob("chk-2/*.sst.????????")
+    [copy] = copies.glob("chk-2/*.sst.????????")
     status = copy.stat()
     copy.write_bytes(bytes(status.st_size))
     os.utime(copy, ns=(status.st_atime_ns, status.st_mtime_ns))

@@ -14,8 +14,8 @@ SHARE: Final = 0.1
 SHARE_GROWS_MS: Final = 30_000.0
 SHARE_MAX: Final = 0.5
 
-#: The maximum time in milliseconds that a thread writes state before it processes records again. A
-#: single write call that takes longer is not interrupted.
+#: The maximum time in milliseconds that a thread writes state before it processes records again,
+#: unless one long time slice has earned more. A single write call is not interrupted.
 TURN_MS_MAX: Final = 2.0
 
 #: After this many milliseconds without writing state, the fraction of time allowed for writing
@@ -42,7 +42,9 @@ class WriteBudget:
             self._since_ms = now_ms
         share = min(SHARE * (1 + (now_ms - self._since_ms) / SHARE_GROWS_MS), SHARE_MAX)
         earned_ms = between_ms * share / (1 - share)
-        self._saved_ms = min(self._saved_ms + earned_ms, TURN_MS_MAX) if busy else TURN_MS_MAX
+        # A mini-batch can take 200 ms, after which a short turn would be only 1% of the time.
+        turn_ms = TURN_MS_MAX if between_ms > PAUSE_MS else max(TURN_MS_MAX, earned_ms)
+        self._saved_ms = min(self._saved_ms + earned_ms, turn_ms) if busy else TURN_MS_MAX
         self._began_ms = now_ms
         return now_ms + self._saved_ms
 

@@ -5,10 +5,12 @@ import pytest
 from flowyarn_engine.taskmanager.snapshot.write_budget import WriteBudget
 
 
-def written_ms(writing: WriteBudget, begin_ms: float, length_ms: float, piece_ms: float) -> float:
+def written_ms(
+    writing: WriteBudget, begin_ms: float, length_ms: float, piece_ms: float, slice_ms: float = 2
+) -> float:
     """Return the milliseconds that a busy thread spends writing snapshot pieces.
 
-    Processing records takes 2 ms between rounds of writing.
+    Processing records takes `slice_ms` between rounds of writing.
     """
     now_ms, written = begin_ms, 0.0
     while now_ms < begin_ms + length_ms:
@@ -17,7 +19,7 @@ def written_ms(writing: WriteBudget, begin_ms: float, length_ms: float, piece_ms
             now_ms += piece_ms
             written += piece_ms
         writing.end(now_ms)
-        now_ms += 2
+        now_ms += slice_ms
     return written
 
 
@@ -26,6 +28,10 @@ def test_busy_thread_spends_ten_percent_of_its_time_writing_the_snapshot(
     piece_ms: float,
 ) -> None:
     assert 90 < written_ms(WriteBudget(), 5000, 1000, piece_ms) < 125
+
+
+def test_long_time_slices_do_not_reduce_the_share_for_writing() -> None:
+    assert 270 < written_ms(WriteBudget(), 5000, 3000, 0.5, slice_ms=200) < 375
 
 
 def test_idle_thread_may_write_the_snapshot_even_after_exceeding_its_time_budget() -> None:

@@ -28,6 +28,8 @@ _PIPELINES = 50
 _STEADY, _BACKLOG = ("steady", "skewed"), ("backlog",)
 #: The parallelisms of the runs with real slots, which must fit the machine.
 _REAL_PARALLELISM, _FLINK_PARALLELISM = 8, 32
+#: One JVM holds the state of all slots, which is large for the join.
+_FLINK_HEAPS = {"join": ("-Xms12g", "-Xmx12g", "-Xmn4g")}
 
 #: The highest acceptable ratios, by parallelism and job. The steady rate is compared with 0.2.0,
 #: and the backlog with parallelism 2.
@@ -102,9 +104,10 @@ def _measure_flink(job: str, options: Options) -> Series:
     systems.install([FLINK])
     parallelism, phase_s = (2, 1) if options.quick else (_FLINK_PARALLELISM, 10)
     arguments = map(str, (job, parallelism, RATE, phase_s, options.rounds))
+    heap = _FLINK_HEAPS.get(job, ())
     with tempfile.TemporaryDirectory() as directory:
         command = [
-            *systems.flink_command("Parallelism", f"-Djava.io.tmpdir={directory}"),
+            *systems.flink_command("Parallelism", *heap, f"-Djava.io.tmpdir={directory}"),
             *arguments,
         ]
         try:

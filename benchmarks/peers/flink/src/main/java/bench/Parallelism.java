@@ -50,11 +50,13 @@ public final class Parallelism {
             double cpu = Harness.cpuSeconds();
             long emitted = EMITTED.get();
             Thread.sleep(1000L * phaseSeconds);
-            if (EMITTED.get() - emitted < 0.8 * slots * rate * phaseSeconds) {
-                System.err.println("the job has failed or cannot keep up");
+            // The sources skip bursts while the machine is full, so only emitted records count.
+            double share = (double) (EMITTED.get() - emitted) / slots / rate / phaseSeconds;
+            if (share < 0.4) {
+                System.err.println("the job has failed or cannot keep up: " + share);
                 System.exit(1);
             }
-            System.out.println((Harness.cpuSeconds() - cpu) / phaseSeconds / slots);
+            System.out.println((Harness.cpuSeconds() - cpu) / phaseSeconds / slots / share);
         }
         System.exit(0);
     }

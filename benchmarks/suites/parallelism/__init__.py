@@ -24,7 +24,8 @@ _RELEASE_0_2_0 = "a236a7c8"
 _PROGRAM = Path(__file__).with_name("program")
 _JOBS = {"keyed": "Keyed Python job", "window": "Window", "join": "Join"}
 _TITLES = _JOBS | {"slow": "Slow function"}
-_PIPELINES = 50
+#: Pipelines share a thread only if their sinks cannot block, so both kinds of sink are measured.
+_MANY_PIPELINES = [Run("window", 1, copies=50, writes_files=files) for files in (False, True)]
 _STEADY, _BACKLOG = ("steady", "skewed"), ("backlog",)
 #: The parallelisms of the runs with real slots, which must fit the machine.
 _REAL_PARALLELISM, _FLINK_PARALLELISM = 8, 32
@@ -64,8 +65,9 @@ def run(options: Options) -> Iterator[Series]:
 def _runs(case: str, is_quick: bool) -> Iterator[tuple[str, Run]]:
     """Yield the system and the settings of each run of a case."""
     if case == "pipelines":
-        yield from ((FLOWYARN, Run("window", 1, copies=copies)) for copies in (1, _PIPELINES))
-        yield BASELINE, Run("window", 1, copies=_PIPELINES, phases=("steady",))
+        for many in _MANY_PIPELINES:
+            yield from ((FLOWYARN, replace(many, copies=1)), (FLOWYARN, many))
+            yield BASELINE, replace(many, phases=("steady",))
     elif case == "real":
         for job in _JOBS:
             for is_mirrored in (True, False):
@@ -86,6 +88,7 @@ def _title(settings: Run, is_skewed: bool = False) -> str:
         not settings.is_mirrored and "real slots",
         is_skewed and f"peers {SKEW_MS} ms apart",
         settings.copies > 1 and f"{settings.copies} pipelines",
+        settings.writes_files and "file sink",
     )
     return ", ".join(part for part in parts if part)
 
@@ -142,6 +145,7 @@ def missed_targets(section: Section) -> Iterator[str]:
         yield from check("cores", case, case, FLINK, target)
     widest_join = _title(Run("join", 512))
     yield from check("checkpoint", widest_join, widest_join, BASELINE, 0.1)
-    many = _title(Run("window", 1, copies=_PIPELINES))
-    yield from check("cpu", many, _title(Run("window", 1)), FLOWYARN, 2)
-    yield from check("cores", many, many, BASELINE, 1 / 3)
+    for settings in _MANY_PIPELINES:
+        many = _title(settings)
+        yield from check("cpu", many, _title(replace(settings, copies=1)), FLOWYARN, 2)
+        yield from check("cores", many, many, BASELINE, 1 / 3)

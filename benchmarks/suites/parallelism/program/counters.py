@@ -24,6 +24,7 @@ class Run:
         parallelism: The number of channels of each exchange.
         is_mirrored: Whether only one slot is real.
         copies: The number of independent pipelines, among which the records are divided.
+        writes_files: Whether a SQL job writes Parquet files. Otherwise, it discards its results.
         phases: The names of the `Driver` methods that measure the job, in order.
         phase_s: The checkpoint interval, and the duration of a measurement at the steady rate.
         keys: The number of keys per slot.
@@ -33,6 +34,7 @@ class Run:
     parallelism: int
     is_mirrored: bool = True
     copies: int = 1
+    writes_files: bool = False
     phases: tuple[str, ...] = ("steady", "backlog")
     phase_s: float = 5
     keys: int = 10_000

@@ -267,10 +267,6 @@ def submit(env: StreamExecutionEnvironment, run: Run) -> Any:
     from flowyarn.table import Schema, StreamTableEnvironment
 
     t_env = StreamTableEnvironment.create(env)
-    t_env.execute_sql(
-        "CREATE TABLE totals (id BIGINT, channel STRING, cents BIGINT, items BIGINT) "
-        "WITH ('connector' = 'blackhole')"
-    )
     if run.job == "join":
         with_arrival = Schema.new_builder().column_by_expression("arrival", "PROCTIME()").build()
         t_env.create_temporary_view("orders", t_env.from_data_stream(read("orders"), with_arrival))
@@ -283,5 +279,12 @@ def submit(env: StreamExecutionEnvironment, run: Run) -> Any:
             schema = schema.watermark("sold", "sold - INTERVAL '1' SECOND")
             sales = t_env.from_data_stream(read("sales"), schema.build())
             t_env.create_temporary_view(f"sales_{copy}", sales)
-        statements.add_insert_sql(f"INSERT INTO totals {_QUERIES[run.job].format(copy=copy)}")
+        sink = f"totals_{copy}"
+        files = f"'filesystem', 'format' = 'parquet', 'path' = '{run.directory}/{sink}'"
+        connector = files if run.writes_files else "'blackhole'"
+        t_env.execute_sql(
+            f"CREATE TABLE {sink} (id BIGINT, channel STRING, cents BIGINT, items BIGINT) "
+            f"WITH ('connector' = {connector})"
+        )
+        statements.add_insert_sql(f"INSERT INTO {sink} {_QUERIES[run.job].format(copy=copy)}")
     return statements.execute().get_job_client()

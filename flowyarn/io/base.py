@@ -539,7 +539,7 @@ class Source(ABC):
     #: `bounded_replay` or are named with `--allow`.
     side_effect_free: bool = False
     #: Whether `SourceReader.poll_next` might wait for an external system. If not, the source may
-    #: share a thread with other branches of the job, which saves CPU time.
+    #: share a thread with other branches of a SQL job, which saves CPU time.
     may_block: bool = True
     #: The large libraries that the enumerator loads. See `Sink.coordinator_libraries`.
     coordinator_libraries: tuple[tuple[str, int], ...] = ()

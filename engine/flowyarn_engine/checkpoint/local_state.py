@@ -12,12 +12,12 @@ while the database still uses the files.
 The copies are only a cache. If a copy cannot be written, is missing or has a wrong checksum, the
 task reads the file from the checkpoint.
 
-Verifying all checksums would make the time of a recovery grow with the state. A copy is therefore
-accepted unread if its stamp shows that it is unmodified. The disk may still have corrupted it, but
-RocksDB verifies each block that it reads, so the task would fail. The task then disables the
-stamps, because every checkpoint renews them. A stamp is also valid only once, in case the damage
-crashes the process. The following restart therefore finds the damage. An upload bypasses RocksDB,
-so it calls `verify`.
+Verifying all checksums would make the time of a recovery grow with the state. A *stamp* therefore
+records the size and modification time of a copy, and a restore skips the checksum if they match.
+The disk may still have corrupted the copy, but RocksDB verifies each block that it reads. If it
+reports corruption, the task disables all stamps, which the next checkpoint would otherwise
+recreate. A restore also deletes the stamps that it uses, in case the damage crashes the process.
+Uploads bypass RocksDB's checks, so they call `verify`.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
     A vertex joins its producer's pipeline if it has exactly one producer and is that producer's
     only consumer. In streaming mode, a vectorized query operator with several producers also takes
     over each pipeline that cannot block and has no other consumer. Finally, the streaming pipelines
-    of queries become one, unless they can block or call user code.
+    of queries are merged into one, unless they can block or call user code.
     """
     producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
     consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}

@@ -20,7 +20,7 @@ DEBLOAT_TARGET_S: Final = 0.2
 #: records. Otherwise, frames would be so small that their fixed cost dominates.
 SHARE_S_MIN: Final = 0.004
 
-#: The limit of that growth, which bounds the delay of a barrier at any parallelism.
+#: The maximum target in seconds, which bounds the delay of a barrier at any parallelism.
 DEBLOAT_TARGET_S_MAX: Final = 0.5
 
 #: The largest record limit that a network frame can report to a producer. It means "no limit".

@@ -66,7 +66,7 @@ PAYLOAD_BYTES_MAX: Final = 1 << 30
 #: not reduce the cost per byte and keep the receiver waiting.
 FRAME_BYTES: Final = 1 << 20
 
-#: A batch with at most this estimated size needs no closer look, even if the estimate is rough.
+#: A batch with at most this estimated size is never split by size, even if the estimate is rough.
 _SMALL_BYTES: Final = FRAME_BYTES // 16
 
 #: The maximum number of out-of-band pickle buffers per batch. If a batch has more, the buffers are

@@ -39,11 +39,11 @@ CONTROL_BYTES: Final = 4096
 #: with the parallelism.
 GATE_BYTES: Final = 2 << 20
 
-#: Each input channel may have at least this many bytes in flight, however many channels share
-#: `GATE_BYTES`. This is enough for a few thousand small records.
+#: The in-flight bytes per channel if too many channels share `GATE_BYTES`. This is enough for a few
+#: thousand small records.
 CHANNEL_BYTES_MIN: Final = 64 << 10
 
-#: The limit for a gate whose channels would together exceed it with `CHANNEL_BYTES_MIN` each.
+#: The maximum in-flight bytes of a gate. It takes precedence over `CHANNEL_BYTES_MIN`.
 WIDE_GATE_BYTES: Final = 32 << 20
 
 

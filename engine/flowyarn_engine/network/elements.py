@@ -228,7 +228,7 @@ class ResultPartition(Protocol):
         ...
 
     def pass_on(self) -> None:
-        """Send the buffered data of an idle task, unless the current flush period had its flush."""
+        """Flush the output of an idle task, at most once per flush period."""
         ...
 
     def next_flush_ms(self) -> float | None:

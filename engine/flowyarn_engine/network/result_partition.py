@@ -241,7 +241,7 @@ class ChannelResultPartition:
             self._rests_until_ms = self._now_ms() + left_ms - 1  # the wall clock rounds down
 
     def pass_on(self) -> None:
-        """Send the buffered data of an idle task, unless the current flush period had its flush."""
+        """Flush the output of an idle task, at most once per flush period."""
         if self.awaits_idle:
             self.flush()
 
@@ -365,7 +365,7 @@ class ChannelResultPartition:
         self._cancel_flush()
 
     def _send_packed(self, channel: int, share: PackedBatch) -> None:
-        """Send a share at once. Its batch was collected for as long as possible already."""
+        """Send a packed batch at once, because its records were buffered before partitioning."""
         if self._buffers[channel]:
             self._send(channel, more=True)
         self._waiting.discard(channel)

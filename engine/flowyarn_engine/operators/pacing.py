@@ -3,7 +3,7 @@
 The buffer timeout (`execution.buffer-timeout.interval`) is the latency budget of the whole job, and
 only the sources spend it. A source emits a partial batch once per *tick*. Ticks are the multiples
 of the timeout on the wall clock, so the bursts of all sources coincide. Every other task passes a
-burst on as soon as the burst has ended (`Task.pass_on`). Full batches never wait.
+burst on as soon as the burst has ended (`Task.pass_on`). Sources emit full batches at once.
 
 The wall clock only aligns the ticks of different hosts. Waits for a tick use the monotonic clock.
 """

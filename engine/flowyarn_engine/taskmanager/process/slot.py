@@ -1,9 +1,9 @@
 """A slot, which runs several subtasks of a job in one process.
 
-The slot uses one thread per *pipeline*, a linear sequence of tasks in which each task is the only
-consumer of its predecessor. New pipelines start where streams branch or merge
-(`graph/pipelines.py`). Tasks that cannot block form larger pipelines. The first pipeline runs on
-the main thread, so a linear job needs no other task thread.
+The slot uses one thread per *pipeline*, which is usually a linear sequence of tasks. New pipelines
+start where streams branch or merge, except for SQL branches that cannot block
+(`graph/pipelines.py`). The first pipeline runs on the main thread, so a linear job needs no other
+task thread.
 
 Pipelines have separate threads because a function that waits for a web service or a database blocks
 every task on its thread. Within a pipeline, a task has no work other than its predecessor's output.
@@ -52,7 +52,7 @@ JOIN_S: Final = 0.5
 
 
 class Slot:
-    """Runs the subtasks of one slot, with one thread per linear sequence of tasks.
+    """Runs the subtasks of one slot, with one thread per pipeline.
 
     Each such sequence (a pipeline) has its own `TaskLoop`.
 
@@ -85,8 +85,7 @@ class Slot:
             factory, send, self._mailbox, interrupt, clock, interrupted=interrupted
         )
         self._loops = [self._main]
-        #: Pipeline number -> the task loop that runs it. A pipeline is a linear sequence of tasks
-        #: that share a thread. The first pipeline runs on the main thread.
+        #: Pipeline number -> the task loop that runs it.
         self._by_pipeline: dict[int, TaskLoop] = {}
         self._threads: list[tuple[threading.Thread, TaskLoop]] = []
         self._stopping = False

@@ -42,7 +42,7 @@ class WriteBudget:
             self._since_ms = now_ms
         share = min(SHARE * (1 + (now_ms - self._since_ms) / SHARE_GROWS_MS), SHARE_MAX)
         earned_ms = between_ms * share / (1 - share)
-        # A mini-batch can take 200 ms, after which a short turn would be only 1% of the time.
+        # A mini-batch can take 200 ms. A fixed turn would then limit writing to 1% of the time.
         turn_ms = TURN_MS_MAX if between_ms > PAUSE_MS else max(TURN_MS_MAX, earned_ms)
         self._saved_ms = min(self._saved_ms + earned_ms, turn_ms) if busy else TURN_MS_MAX
         self._began_ms = now_ms

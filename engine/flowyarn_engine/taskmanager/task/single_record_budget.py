@@ -29,7 +29,8 @@ CREDIT_S_MAX: Final = 200 * SINGLE_RECORD_COST_S
 #: time. Shorter pauses do not prove low load, because they also occur when tasks on other threads
 #: cannot keep up.
 PAUSE_S: Final = 0.05
-#: The longest time between two bursts of a fast stream. Other tasks divide it into several pauses.
+#: The maximum of `_owed_s`, which is the longest gap between two bursts of a fast stream. Other
+#: tasks on the thread can split such a gap into several pauses.
 _BURST_GAP_S_MAX: Final = 0.5
 #: The fraction of idle time that is added to the budget for processing records one at a time. One
 #: idle second pays for 200 records.
@@ -60,7 +61,7 @@ class SingleRecordBudget:
     def __init__(self, initial_s: float = 0.0, max_s: float = 0.0) -> None:
         self._credit_s = initial_s
         self._most_s = max_s
-        #: The idle time that the recent records still need in order to count as a low load.
+        #: The idle time that must pass before the load counts as low. Each record adds `PAUSE_S`.
         self._owed_s = 0.0
 
     @classmethod

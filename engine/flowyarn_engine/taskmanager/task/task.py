@@ -76,7 +76,7 @@ MERGED_ROWS_MAX: Final = 16_384
 #: The number of times per flush period that the thread of a task looks for new input. Waking up for
 #: each of many producers would cost more than processing their records.
 POLLS_PER_PERIOD: Final = 20
-#: The limit for long buffer timeouts. Full batches, barriers and credit also wait for a poll.
+#: The maximum poll interval. It limits the delay of full batches, barriers and credit.
 POLL_INTERVAL_MS_MAX: Final = 25
 
 
@@ -412,7 +412,11 @@ class Task:
         return rows - length if rows >= 2 * length else 0
 
     def _merge_queued(self, merger: InputMerger, channel: int, length: int, space: int) -> None:
-        """Add about `space` queued records of a channel's input, after a batch of `length`."""
+        """Merge about `space` queued records from the input to which `channel` belongs.
+
+        Args:
+            length: The number of records in the previous batch.
+        """
         assert self.gate is not None, "a batch requires an input gate"
         inputs = self.gate.input_index
         input_index, blocked = inputs[channel], []

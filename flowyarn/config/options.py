@@ -140,9 +140,10 @@ BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.buffer-timeout.interval", _DURATION, _ms(100), old=("execution.buffer-timeout",),
     description="Maximum time for which records are buffered to form larger batches, which saves "
     "CPU time. Under light load, records wait this long only in unbounded sources, and downstream "
-    "tasks forward them within a few milliseconds. Under heavy load, each task can buffer its "
-    "output for this long. An idle job processes a new record immediately. 0 disables buffering. "
-    "If this option is not set, an exchange with more than 64 consumers buffers for up to 500 ms.",
+    "tasks usually forward them within a few milliseconds. Under heavy load, each task can buffer "
+    "its output for this long. An idle job processes a new record immediately. 0 disables "
+    "buffering. If this option is not set, an exchange with more than 64 consumers buffers for up "
+    "to 500 ms.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
     "sink.commit-interval", _DURATION, _min(1),
@@ -1074,14 +1075,15 @@ CANCELLATION_GRACE: ConfigOption[Duration] = _option(
 CHANNEL_CREDIT: ConfigOption[int] = _option(
     "network.channel.credit", _MEMORY, _MB, minimum=64 << 10,
     description="Maximum amount of in-flight data per network channel, that is, data that the "
-    "receiving subtask has not processed yet. The limit is lower for a subtask with many input "
-    "channels, which share a total of 2 MiB. Each channel gets at least 64 KiB.",
+    "receiving subtask has not processed yet. The input channels of a subtask also share a total "
+    "of 2 MiB. With more than 32 channels, that total is 64 KiB per channel, up to 32 MiB.",
 )
 BUFFER_DEBLOAT: ConfigOption[bool] = _option(
     "taskmanager.network.memory.buffer-debloat.enabled", _BOOLEAN, True,
     description="Whether to enable buffer debloating, which limits the buffered input of a task to "
-    "the amount that the task processes in 200 ms. Checkpoint barriers then pass slow operators "
-    "quickly. Unlike in Flink, debloating is enabled by default.",
+    "the amount that the task processes in 200 ms, or in up to 500 ms with more than 50 input "
+    "channels. Checkpoint barriers then pass slow operators quickly. Unlike in Flink, debloating "
+    "is enabled by default.",
 )
 
 # -------------------------------------------------------------------------------- High availability

@@ -340,6 +340,7 @@ class RocksCollections(RocksRows):
         if not entries:
             return
         batch = self._store.new_batch()
+        deleted: list[tuple[CachedCollection, Any]] = []
         for key, collection in entries.items():
             if not collection.changed:
                 continue
@@ -348,11 +349,10 @@ class RocksCollections(RocksRows):
                 value = collection.parts[part]
                 if value is DELETED:
                     batch.delete(start + encode_part(part))
-                    del collection.parts[part]
+                    deleted.append((collection, part))
                 else:
                     data = self._dumps(value) + self._dumps(part) + key_data
                     batch.put(start + encode_part(part), data)
-            collection.changed = {}
         # Clean map entries must not count, or a large cached map would prolong each TTL cleanup.
         size = len(batch) if self.kind == "map" else max(self._size, 1)
         # Evict any list or map that takes up a quarter of the cache or more. Otherwise, it could
@@ -362,9 +362,14 @@ class RocksCollections(RocksRows):
             for key, collection in entries.items()
             if collection.size < self._limit // 4
         }
-        self.entries, self._size = {}, 0
         if len(batch):
             self._write(batch, size)
+        # The task can survive an error above, so the parts stay dirty until they are written.
+        for collection, part in deleted:
+            del collection.parts[part]
+        for collection in entries.values():
+            collection.changed = {}
+        self.entries, self._size = {}, 0
 
 
 def _parts_in(rows: Iterable[Row]) -> Iterator[tuple[Any, Any]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import tempfile
+import threading
 import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ import pytest
 from flowyarn.common.time import Time
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.state import ListStateDescriptor, MapStateDescriptor, StateTtlConfig
+from flowyarn.errors import SerializationError
 from flowyarn.records.values import defensive_copy
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.state import pickling
@@ -253,6 +255,21 @@ def test_state_of_key_omits_huge_collections(backend: RocksDBStateBackend, has_t
     assert ["too large" in repr(state.value) for state in state_of_key(backend)] == [True, True]
     backend.key = "small"
     assert [len(state.value) for state in state_of_key(backend)] == [10, 10]
+
+
+def test_failed_snapshot_loses_no_changes_of_other_keys(backend: RocksDBStateBackend) -> None:
+    state = backend.get_state(MapStateDescriptor("m", LONG, Types.PICKLED_BYTE_ARRAY()))
+    backend.key = "a"
+    state.put_all({1: "old", 2: "old"})
+    backend.snapshot()
+    state.put(1, "new")
+    state.remove(2)
+    backend.key = "b"
+    state.put(1, threading.Lock())
+    with pytest.raises(SerializationError):
+        backend.snapshot()
+    state.remove(1)
+    assert dict(backend.table("m", "map", False).items()) == {"a": {1: "new"}}
 
 
 def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Path) -> None:

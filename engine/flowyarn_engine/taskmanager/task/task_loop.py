@@ -360,6 +360,7 @@ class TaskLoop:
             entry for entry in self._running if entry.checkpoints and entry.checkpoints.writes
         ]
         if not writing:
+            self._writing_time.pause()
             return False
         until_ms = self._writing_time.begin(self._clock.monotonic_ms(), busy)
         while writing and (now_ms := self._clock.monotonic_ms()) < until_ms:

@@ -20,6 +20,7 @@ def written_ms(
             written += piece_ms
         writing.end(now_ms)
         now_ms += slice_ms
+    writing.pause()
     return written
 
 
@@ -32,6 +33,16 @@ def test_busy_thread_spends_ten_percent_of_its_time_writing_the_snapshot(
 
 def test_long_time_slices_do_not_reduce_the_share_for_writing() -> None:
     assert 270 < written_ms(WriteBudget(), 5000, 3000, 0.5, slice_ms=200) < 375
+
+
+def test_time_slices_of_over_a_second_earn_time_for_writing() -> None:
+    assert 1000 < written_ms(WriteBudget(), 5000, 12_000, 0.5, slice_ms=1100) < 1600
+
+
+def test_time_between_frequent_checkpoints_earns_no_long_turn() -> None:
+    writing = WriteBudget()
+    written_ms(writing, 0, 100, 0.5)
+    assert writing.begin(1000, busy=True) == 1002
 
 
 def test_idle_thread_may_write_the_snapshot_even_after_exceeding_its_time_budget() -> None:

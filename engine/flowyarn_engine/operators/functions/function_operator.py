@@ -46,7 +46,7 @@ from flowyarn_engine.operators.operator import (
     Operator,
 )
 from flowyarn_engine.operators.results import reuses_objects
-from flowyarn_engine.state.corruption import is_corruption
+from flowyarn_engine.state.corruption import is_disk_failure
 from flowyarn_engine.state.operator_state import OperatorStateBackend
 
 if TYPE_CHECKING:
@@ -330,8 +330,8 @@ class FunctionOperator(Operator[S]):
         restored_id = self.context.task.restored_checkpoint_id or 0
         checkpoint_id = max(self._last_snapshot_id, restored_id)
         # Only a failed call of the user function sets `failed_record`. Other errors, such as one in
-        # a key selector, cannot be dead-lettered. Corrupt state needs a restart.
-        has_record = self.failed_record is not None and not is_corruption(error)
+        # a key selector, cannot be dead-lettered. A failure of RocksDB's disk needs a restart.
+        has_record = self.failed_record is not None and not is_disk_failure(error)
         try:
             return has_record and self.context.dead_letter(self, checkpoint_id, error)
         finally:

@@ -19,6 +19,7 @@ from flowyarn.datastream.operator_specs import (
     OperatorSpec,
     ProcessSpec,
 )
+from flowyarn.errors import OutputError
 from flowyarn.testing import OperatorHarness
 from flowyarn_engine.state.rocks.store import RocksStore
 
@@ -100,6 +101,22 @@ def test_corrupt_state_fails_the_task_instead_of_dead_lettering(tmp_path: Path) 
     spec, options = MapSpec(function=read_corrupt_database), {"task.dead-letter.max-records": "10"}
     with (
         pytest.raises(Exception, match="Corruption"),
+        OperatorHarness(spec, configuration=options) as harness,
+    ):
+        harness.process_element(str(tmp_path))
+
+
+def write_to_full_disk(directory: str) -> None:
+    with closing(RocksStore({}, directory)) as store:
+        (store.directory / "ingested.sst").symlink_to("/dev/full")
+        store.ingest((b"%05d" % number, bytes(100)) for number in range(10_000))
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
+def test_full_state_disk_fails_the_task_instead_of_dead_lettering(tmp_path: Path) -> None:
+    spec, options = MapSpec(function=write_to_full_disk), {"task.dead-letter.max-records": "10"}
+    with (
+        pytest.raises(OutputError, match="cannot write state to RocksDB"),
         OperatorHarness(spec, configuration=options) as harness,
     ):
         harness.process_element(str(tmp_path))

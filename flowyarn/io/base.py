@@ -1015,3 +1015,13 @@ def has_user_code(*components: object) -> bool:
         and not str(getattr(part, "__module__", "")).startswith("flowyarn.")
         for part in (*components, *attributes)
     )
+
+
+def has_user_subclass(component: object, bases: tuple[type, ...]) -> bool:
+    """Return whether a schema or format, or one that it wraps, is a user's subclass of `bases`."""
+    if isinstance(component, tuple):
+        return any(has_user_subclass(item, bases) for item in component)
+    return isinstance(component, bases) and (
+        not type(component).__module__.startswith("flowyarn.")
+        or has_user_subclass(tuple(vars(component).values()), bases)
+    )

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
+from flowyarn.common.serialization import DeserializationSchema
 from flowyarn.errors import ConfigurationError
 from flowyarn.io.base import (
     Boundedness,
@@ -19,6 +20,7 @@ from flowyarn.io.base import (
     SourceReaderContext,
     SplitEnumerator,
     SplitEnumeratorContext,
+    has_user_subclass,
 )
 from flowyarn.io.file_format import FileFormat, FileSplit
 from flowyarn.io.file_reader import FileReader
@@ -229,6 +231,8 @@ class FileSource(Source):
         splits_files: bool | None = None,
     ) -> None:
         self.format = file_format
+        if has_user_subclass(file_format, (FileFormat, DeserializationSchema)):
+            self.may_block = True
         self.paths = paths
         self.interval_ms = interval_ms
         self.splits_files = splits_files

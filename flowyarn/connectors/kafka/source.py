@@ -37,6 +37,7 @@ from flowyarn.io.base import (
     Source,
     SourceReaderContext,
     SplitEnumeratorContext,
+    has_user_subclass,
 )
 
 if TYPE_CHECKING:
@@ -123,6 +124,8 @@ class KafkaSource(Source):
         self.boundedness = boundedness
         self._subscription = subscription
         self._schema = schema
+        if has_user_subclass(schema, (KafkaRecordDeserializationSchema, DeserializationSchema)):
+            self.may_block = True
         self._starting = starting
         self._stopping = stopping
         self._stops: Mapping[str, int] = {}  # split ID -> stopping offset

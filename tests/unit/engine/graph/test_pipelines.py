@@ -5,10 +5,11 @@ from typing import Any
 
 import pytest
 
-from flowyarn.common import Row, Types, WatermarkStrategy
+from flowyarn.common import DeserializationSchema, Row, Types, WatermarkStrategy
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.io.base import Source
 from flowyarn.table import DataTypes, StreamTableEnvironment
+from flowyarn.table.formats import text
 from flowyarn.table.udf import udf
 from flowyarn_engine.graph import build_job_graph, build_stream_graph
 
@@ -88,6 +89,39 @@ def test_queries_with_datastream_callbacks_share_no_thread(callback: str, thread
             stream.key_by(fetched).print().set_parallelism(2)
         table = t_env.from_data_stream(stream)
         inserts.add_insert_sql(f"INSERT INTO sums SELECT SUM(f0 + 1) FROM {table}")
+    inserts.attach_as_datastream()
+    graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
+    assert len({vertex.pipeline for vertex in graph.vertices}) == threads
+
+
+class Fetching(DeserializationSchema):
+    def deserialize(self, message: bytes) -> Any:
+        raise AssertionError("the job does not run")
+
+
+@pytest.mark.parametrize(("is_user_defined", "threads"), [(False, 1), (True, 2)])
+@pytest.mark.parametrize(
+    "connector",
+    [
+        "'filesystem', 'path' = '/'",
+        "'kafka', 'topic' = 't', 'properties.bootstrap.servers' = 'localhost:1', "
+        "'scan.startup.mode' = 'earliest-offset'",
+    ],
+)
+def test_queries_with_user_defined_deserializers_share_no_thread(
+    connector: str, is_user_defined: bool, threads: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if is_user_defined:
+        monkeypatch.setattr(text, "_RawDeserializer", lambda *_: Fetching())
+    env = StreamExecutionEnvironment.get_execution_environment()
+    t_env = StreamTableEnvironment.create(env)
+    t_env.execute_sql("CREATE TABLE words (word STRING) WITH ('connector' = 'blackhole')")
+    inserts = t_env.create_statement_set()
+    for name in "ab":
+        t_env.execute_sql(
+            f"CREATE TABLE {name} (word STRING) WITH ('connector' = {connector}, 'format' = 'raw')"
+        )
+        inserts.add_insert_sql(f"INSERT INTO words SELECT UPPER(word) FROM {name}")
     inserts.attach_as_datastream()
     graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
     assert len({vertex.pipeline for vertex in graph.vertices}) == threads

@@ -1,4 +1,4 @@
-"""Merging of the small batches that many channels of one input have delivered."""
+"""Merging of the small batches from the channels of one input."""
 
 from __future__ import annotations
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import cloudpickle
+import psutil
 import pyarrow as pa
 import pytest
 from deadline import DEADLINE_S
@@ -433,6 +434,8 @@ def test_slot_that_cannot_run_during_the_handshake_is_awaited(
 
     address, pid = planes.fork("p", produce)
     os.kill(pid, signal.SIGSTOP)
+    # Until the signal is delivered, the slot's other threads could complete the handshake.
+    wait_for(lambda: psutil.Process(pid).status() == psutil.STATUS_STOPPED)
     plane = planes.here("c", heartbeat_timeout_ms=200)
     input_gate = gate(plane, ("a", 0, address))
     wait_for(lambda: plane._transport._opening)

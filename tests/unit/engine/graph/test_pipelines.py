@@ -115,13 +115,13 @@ def test_queries_with_user_defined_deserializers_share_no_thread(
         monkeypatch.setattr(text, "_RawDeserializer", lambda *_: Fetching())
     env = StreamExecutionEnvironment.get_execution_environment()
     t_env = StreamTableEnvironment.create(env)
-    t_env.execute_sql("CREATE TABLE words (word STRING) WITH ('connector' = 'blackhole')")
+    t_env.execute_sql("CREATE TABLE results (word STRING) WITH ('connector' = 'blackhole')")
     inserts = t_env.create_statement_set()
     for name in "ab":
         t_env.execute_sql(
             f"CREATE TABLE {name} (word STRING) WITH ('connector' = {connector}, 'format' = 'raw')"
         )
-        inserts.add_insert_sql(f"INSERT INTO words SELECT UPPER(word) FROM {name}")
+        inserts.add_insert_sql(f"INSERT INTO results SELECT UPPER(word) FROM {name}")
     inserts.attach_as_datastream()
     graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
     assert len({vertex.pipeline for vertex in graph.vertices}) == threads

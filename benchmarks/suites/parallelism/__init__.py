@@ -114,10 +114,11 @@ def _measure_flink(job: str, options: Options) -> Series:
             *arguments,
         ]
         try:
-            cores = map(float, measure.run(command, **systems.FLINK_ENVIRON).output.split())
+            values = list(map(float, measure.run(command, **systems.FLINK_ENVIRON).output.split()))
         except BenchmarkError as error:
             return Series(_title(Run(job, parallelism)), FLINK, error=str(error))
-    return Series(_title(Run(job, parallelism)), FLINK, {"cores": list(cores)})
+    metrics = {"cores": values[::2], "share": values[1::2]}
+    return Series(_title(Run(job, parallelism)), FLINK, metrics)
 
 
 def missed_targets(section: Section) -> Iterator[str]:

@@ -27,7 +27,8 @@ import org.apache.flink.util.Collector;
  *
  * <p>Usage: Parallelism JOB PARALLELISM RECORDS-PER-SECOND-AND-SLOT PHASE-SECONDS ROUNDS
  *
- * <p>Prints the cores per slot in each round, without the JIT compiler.
+ * <p>Prints a line per round: the cores per slot without the JIT compiler, and the share of the
+ * target rate that the sources have reached.
  */
 public final class Parallelism {
     private static final long KEYS = 10_000;
@@ -50,13 +51,13 @@ public final class Parallelism {
             double cpu = Harness.cpuSeconds();
             long emitted = EMITTED.get();
             Thread.sleep(1000L * phaseSeconds);
-            // The sources skip bursts while the machine is full, so only emitted records count.
+            // The sources skip bursts while the machine is full, which lowers Flink's CPU usage.
             double share = (double) (EMITTED.get() - emitted) / slots / rate / phaseSeconds;
-            if (share < 0.4) {
-                System.err.println("the job has failed or cannot keep up: " + share);
+            if (share == 0) {
+                System.err.println("the job has failed");
                 System.exit(1);
             }
-            System.out.println((Harness.cpuSeconds() - cpu) / phaseSeconds / slots / share);
+            System.out.println((Harness.cpuSeconds() - cpu) / phaseSeconds / slots + " " + share);
         }
         System.exit(0);
     }

@@ -59,6 +59,8 @@ class HybridSource(Source):
         [1, 2, 3, 10, 11]
     """
 
+    pipelining_reason = "its readers switch to the next source together"
+
     def __init__(self, sources: Sequence[Source]) -> None:
         self.sources = tuple(sources)
         self.boundedness = self.sources[-1].boundedness

@@ -543,6 +543,9 @@ class Source(ABC):
     may_block: bool = True
     #: The large libraries that the enumerator loads. See `Sink.coordinator_libraries`.
     coordinator_libraries: tuple[tuple[str, int], ...] = ()
+    #: The reason why all readers must run at the same time, or "". A batch job with such a source
+    #: does not run in stages.
+    pipelining_reason: str = ""
 
     @abstractmethod
     def create_enumerator(
@@ -574,6 +577,15 @@ class Source(ABC):
 
     def get_produced_type(self) -> TypeInformation | None:
         """Return the type of the records, or None if it is unknown."""
+        return None
+
+    def estimate_bytes(self) -> int | None:
+        """Return the approximate size of a bounded input in bytes, or None if it is unknown.
+
+        A batch job without a configured parallelism derives the number of readers from this size.
+        The client calls the method once, before it submits the job. The method may query the
+        external system. A `FlowyarnError` counts as an unknown size.
+        """
         return None
 
     def uses_enumerator_watermarks(self, split: Any) -> bool:
@@ -673,7 +685,8 @@ class SinkWriterContext(Protocol):
         has_run: Whether an earlier attempt of this subtask may have written output.
         input_type: The type of the records, or None if it is unknown.
         bounded: Whether the input stream is bounded.
-        checkpointed: Whether the job takes periodic checkpoints. Savepoints are always possible.
+        checkpointed: Whether results are committed by checkpoints, which are periodic or follow the
+            input of a batch job. Savepoints are always possible.
         auto_commit: Whether each subtask commits its own results without waiting for a checkpoint,
             which is the case if `bounded` and `checkpointed` are both false. Remaining results are
             committed when the task ends, unless the writer has failed. State is restored only from
@@ -880,6 +893,16 @@ class Sink(RenamedAttributes, ABC):
     #: Whether results are committed only at the end of the input. If the job ends earlier,
     #: `clean_up` receives the writer state that could still be restored.
     commits_at_end_of_input: bool = False
+    #: Whether writing the same records again leaves the same output. A batch job repeats a lost
+    #: task without a restart strategy only if its sinks are idempotent or use two-phase commit.
+    is_idempotent: bool = False
+    #: The reason why committables cannot wait for the other tasks of a batch job, or "". A job with
+    #: such a sink does not run in stages.
+    pipelining_reason: str = ""
+    #: Whether a batch job that runs in stages also calls `clean_up` before its only commit. Set
+    #: this if the output of lost tasks cannot be recognized afterward. `clean_up` must then
+    #: preserve the output of the committables that it receives.
+    cleans_up_before_commit: bool = False
     #: Whether the writers process batches in columnar form.
     prefers_columns: bool = False
     #: Whether the engine may pass records that it shares with other operators, instead of copies,

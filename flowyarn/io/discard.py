@@ -11,6 +11,8 @@ from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
 class DiscardingSink(Sink):
     """A sink that discards all records at no per-record cost, like Flink's `DiscardingSink`."""
 
+    is_idempotent = True
+
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:

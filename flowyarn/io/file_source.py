@@ -291,6 +291,10 @@ class FileSource(Source):
             context, finder, self.interval_ms, restored, files_overlap=self.files_overlap
         )
 
+    def estimate_bytes(self) -> int:
+        """Return the stored size of the files that the source would read now, in bytes."""
+        return sum(info.size for info in self._finder(splits_files=False).files())
+
     def _finder(self, splits_files: bool) -> FileFinder:
         paths = [from_directory(self.directory, path) for path in self.paths]
         return FileFinder(

@@ -16,6 +16,7 @@ from flowyarn.io.compression import is_compressed
 from flowyarn.io.file_format import UNKNOWN_END, FileFormat, FileSplit
 from flowyarn.io.filesystems import FileInfo, exists, list_files, without_authority
 from flowyarn.io.lost_input import Absence
+from flowyarn.io.split_assigner import reserved_splits
 
 #: The target number of splits per reader. Several splits let fast readers compensate for slow
 #: readers.
@@ -183,6 +184,9 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
         self._restored_paths = {split.path for split in left}
         self._waiting_readers: deque[int] = deque()
         self._absence = Absence()
+        self._is_restored = restored is not None
+        #: The number of splits to share among all readers. Restored readers may have finished.
+        self._total = 0
 
     def start(self) -> None:
         """Start file discovery, unless it is already complete."""
@@ -218,6 +222,7 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
         self._unassigned.extend(splits)
         if self._interval_ms is None:
             self._complete = True
+            self._total = 0 if self._is_restored else len(splits)
             self._pruned_by = self._finder.filter_digest
         else:
             self._pruned_by = ""
@@ -226,7 +231,8 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
         self._serve()
 
     def _serve(self) -> None:
-        while self._unassigned and self._waiting_readers:
+        reserved = reserved_splits(self._context, self._total)
+        while len(self._unassigned) > reserved and self._waiting_readers:
             split = self._unassigned.popleft()
             if self._files_overlap and self._unassigned:
                 split = replace(split, holds_watermark=True)

@@ -74,6 +74,10 @@ class NumberSequenceSource(Source):
     def create_reader(self, context: SourceReaderContext) -> SourceReaderBase[NumberSequenceSplit]:
         return _NumberReader(context)
 
+    def estimate_bytes(self) -> int:
+        """Return the size of the numbers as 64-bit integers, in bytes."""
+        return 8 * max(self.end - self.start + 1, 0)
+
     def get_produced_type(self) -> TypeInformation:
         from flowyarn.common.typeinfo import Types
 

@@ -39,6 +39,8 @@ class SnapshotEnumerator(SplitEnumerator[Any]):
 class SnapshotSource(Source):
     """A source that can emit a snapshot of database tables before their changes."""
 
+    pipelining_reason = "its readers coordinate the snapshot with each other"
+
     @property
     @abstractmethod
     def takes_snapshot(self) -> bool:
@@ -67,6 +69,8 @@ class TargetTable(NamedTuple):
 
 class ReplaceableSink(Sink, ABC):
     """A two-phase sink that can replace the contents of its table in one commit."""
+
+    cleans_up_before_commit = True
 
     @abstractmethod
     def target_table(self) -> TargetTable:

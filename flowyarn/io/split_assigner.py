@@ -9,6 +9,18 @@ from typing import Any
 from flowyarn.io.base import SplitEnumerator, SplitEnumeratorContext
 
 
+def reserved_splits(context: SplitEnumeratorContext, total: int) -> int:
+    """Return how many of a batch job's `total` splits are left for readers that have not started.
+
+    A batch job may run its readers one after another. The first reader would then read the whole
+    input, and its loss would repeat the whole stage. For example, if 4 of 16 readers have started,
+    they share 16 of 64 splits, and 48 are reserved.
+    """
+    if not context.batch:
+        return 0
+    return total * (context.parallelism - len(context.registered_readers())) // context.parallelism
+
+
 class FixedSplitEnumerator(SplitEnumerator[Any]):
     """An enumerator that assigns a fixed list of splits in the order of the requests.
 
@@ -29,19 +41,22 @@ class FixedSplitEnumerator(SplitEnumerator[Any]):
         self.context = context
         self._make = splits
         self._left: deque[Any] | None = None if restored is None else deque(restored)
+        #: The number of splits to share among all readers. Restored readers may have finished.
+        self._total = 0
 
     def start(self) -> None:
         if self._left is None:
             self._left = deque(self._make())
+            self._total = len(self._left)
 
     def handle_split_request(self, subtask_index: int) -> None:
-        """Assign the next split to a reader, or signal that no splits remain.
+        """Assign the next split to a reader, or signal that no splits remain for it.
 
         Args:
             subtask_index: The subtask index of the requesting reader.
         """
         assert self._left is not None
-        if self._left:
+        if len(self._left) > reserved_splits(self.context, self._total):
             self.context.assign_split(self._left.popleft(), subtask_index)
         else:
             self.context.signal_no_more_splits(subtask_index)

@@ -96,7 +96,10 @@ class SourceCoordinator(OperatorCoordinator, RenamedAttributes):
         self._add_reader(subtask_index)
         kind, body = events.decode(payload)
         if kind == events.REQUEST_SPLIT:
-            self._running.handle_split_request(subtask_index)
+            # A restarted reader asks again, but may finish before a further split would reach it.
+            is_repeated = self.outlives_subtasks and subtask_index in self._no_more_splits
+            if not (self.batch and is_repeated):
+                self._running.handle_split_request(subtask_index)
         elif kind == events.REACHED:
             member = self.context.operator_id, subtask_index
             self._group.report(member, events.decode_time(body))

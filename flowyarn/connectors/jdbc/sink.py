@@ -95,6 +95,7 @@ class JdbcSink(Sink):
         )
         self.two_phase = exactly_once is not None
         if self.two_phase:
+            self.pipelining_reason = "its prepared transactions would hold locks while tasks wait"
             transactions_of(self._database)
             if execution.get_max_retries():
                 raise ConfigurationError(

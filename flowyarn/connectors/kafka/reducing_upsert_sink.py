@@ -31,6 +31,7 @@ class ReducingUpsertSink(Sink):
         self._max_rows = max_rows
         self._interval_ms = interval_ms
         self.two_phase = inner.two_phase
+        self.pipelining_reason = inner.pipelining_reason
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()

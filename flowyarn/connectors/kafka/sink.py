@@ -83,6 +83,7 @@ class KafkaSink(Sink, SupportsPreprocessing):
         self._settings = dict(settings)
         self.two_phase = guarantee is DeliveryGuarantee.EXACTLY_ONCE
         if self.two_phase:
+            self.pipelining_reason = "its transactions could time out while other tasks run"
             self._timeout_ms = int(self._settings.pop(TIMEOUT, TIMEOUT_MS))
             self._check()
 

@@ -42,6 +42,7 @@ from flowyarn.io.base import (
 )
 from flowyarn.io.file_splits import split_bytes
 from flowyarn.io.lost_input import Absence, skip_hint
+from flowyarn.io.split_assigner import reserved_splits
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.records.data_types import RowType
 from flowyarn.table.connectors.base import ROW_PLACEHOLDER
@@ -185,10 +186,15 @@ class LakeSource(Source):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[LakeSplit]:
-        history = self.history(None if self.scan_filter is None else FileSelector(self.scan_filter))
         return LakeEnumerator(
-            context, history, self._interval_ms, self._by_time, restored, self._part_bytes
+            context, self._history(), self._interval_ms, self._by_time, restored, self._part_bytes
         )
+
+    def estimate_bytes(self) -> int:
+        return sum(split.end for files in self._history().since(None).commits for split in files)
+
+    def _history(self) -> TableHistory:
+        return self.history(None if self.scan_filter is None else FileSelector(self.scan_filter))
 
     def create_reader(self, context: SourceReaderContext) -> SourceReader[LakeSplit]:
         return LakeReader(context, self._format(), self._s3)
@@ -247,6 +253,9 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         #: Maps the subtask index of each reader that is waiting for a split to the last watermark
         #: sent to that reader. Entries are in request order.
         self._waiting_readers: dict[int, int] = {}
+        self._is_restored = restored is not None
+        #: The number of splits to share among all readers. Restored readers may have finished.
+        self._total = 0
 
     def start(self) -> None:
         if not self._complete:
@@ -299,6 +308,8 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
                 sorted(self._pending_splits, key=lambda split: split.earliest_ms)
             )
         self._complete = self._interval_ms is None
+        if self._complete and not self._is_restored:
+            self._total = len(self._pending_splits)
         self._serve()
 
     def _shared_bytes(self, growth: IncrementalScanResult) -> int | None:
@@ -316,7 +327,7 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
             if self._advance() > self._waiting_readers[reader]:
                 self._waiting_readers[reader] = self._watermark_ms
                 self._context.send_watermark(reader, self._watermark_ms)
-            if self._pending_splits:
+            if len(self._pending_splits) > reserved_splits(self._context, self._total):
                 del self._waiting_readers[reader]
                 self._context.assign_split(self._pending_splits.popleft(), reader)
             elif self._complete:

@@ -34,7 +34,9 @@ taskmanager.bind-host: 127.0.0.1
 
 # ---- Job defaults ---------------------------------------------------------------------------
 
-parallelism.default: 1
+# Default parallelism of operators. If it is not set, streaming jobs use 1, and batch jobs on a
+# cluster derive the parallelism of each stage from the size of the stage's input.
+# parallelism.default: 1
 
 # Time for which sources collect records to save CPU time. 0 selects the lowest latency.
 # execution.buffer-timeout.interval: 100 ms

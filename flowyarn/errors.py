@@ -17,6 +17,8 @@
     +-- ClusterError                  a cluster is unreachable or rejects a request  exit 1
     |   +-- ClusterUnreachableError
     |   +-- DataConnectionError       a connection between two slots failed
+    |   +-- ShuffleReadError          a task cannot read the output of an earlier stage
+    |   +-- ShuffleDataLostError      the output of an earlier stage is missing
     |   +-- NoResourceError           slots, memory or containers are unavailable
     |   +-- AuthenticationError       authentication failed or access was denied
     +-- InputError                    a source cannot read its input                 exit 1
@@ -232,6 +234,14 @@ class DataConnectionError(ClusterError):
 
     #: The resource ID of the TaskManager at the other end.
     peer = ""
+
+
+class ShuffleReadError(ClusterError):
+    """A shuffle file exists but cannot be read. Another attempt of the task may succeed."""
+
+
+class ShuffleDataLostError(ClusterError):
+    """A shuffle file is missing or incomplete, so the whole job would have to run again."""
 
 
 class NoResourceError(ClusterError):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import itertools
+import logging
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -13,6 +14,7 @@ from flowyarn.client.packaging.import_hooks import pickle_program_by_value_if_ho
 from flowyarn.client.packaging.package import package_cached_files, package_pipeline
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
+from flowyarn.config.batch import asks_for_stages
 from flowyarn.errors import ConfigurationError
 from flowyarn.io.filesystems import absolute
 from flowyarn.system.cloudpickle_io import dumps
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     from flowyarn_engine.graph import BuiltJob
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
+logger = logging.getLogger(__name__)
 
 _next_id: Callable[[], str] = random_id
 
@@ -100,7 +103,18 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
         add_calls(built, Path(directory))
     _check_time_order(built.graph)
     _check_dead_letters(built.graph)
+    _explain_pipelining(built.graph, embedded=embedded)
     return built
+
+
+def _explain_pipelining(graph: JobGraph, *, embedded: bool) -> None:
+    """Log why a batch job cannot run in stages, if the user may expect it to."""
+    is_requested = asks_for_stages(Configuration(dict(graph.configuration)))
+    if graph.pipelined_reason and (not embedded if is_requested is None else is_requested):
+        logger.warning(
+            "The job needs all its slots at once and cannot repeat single tasks, because %s",
+            graph.pipelined_reason,
+        )
 
 
 def _check_dead_letters(graph: JobGraph) -> None:

@@ -13,7 +13,13 @@ from typing import Any, TypeVar
 from flowyarn.client.operations import POLL_FIRST_S, POLL_GROWTH, POLL_LAST_S, run_operation
 from flowyarn.client.rest_client import Response, RestClient
 from flowyarn.common.completable_future import CompletableFuture, run_async
-from flowyarn.common.job_client import JobClient, JobProgress, Restart, VertexProgress
+from flowyarn.common.job_client import (
+    JobClient,
+    JobProgress,
+    Restart,
+    StageProgress,
+    VertexProgress,
+)
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.common.job_id import JobID
 from flowyarn.common.job_status import JobStatus
@@ -180,6 +186,7 @@ class RestJobClient(JobClient):
             waiting=response.get("waiting") or "",
             restarts=self._restarts[0],
             last_restarts=self._restarts[1],
+            stages=tuple(map(_stage, response.get("stages", ()))),
         )
 
     # ---------------------------------------------------------------------------------- waiting
@@ -275,6 +282,11 @@ def failed_job(job_id: str, cause: Mapping[str, Any]) -> JobFailedError:
 def _restart(entry: Mapping[str, Any]) -> Restart:
     traceback, detail = entry.get("traceback", ""), entry.get("detail", "")
     return Restart(entry["cause"], entry["timestamp"], entry["checkpoint"], traceback, detail)
+
+
+def _stage(entry: Mapping[str, Any]) -> StageProgress:
+    keys = ("parallelism", "finished", "running", "retries", "write-bytes")
+    return StageProgress(*(entry[key] for key in keys))
 
 
 def _vertex(entry: Mapping[str, Any]) -> VertexProgress:

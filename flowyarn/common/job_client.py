@@ -39,6 +39,25 @@ class VertexProgress:
 
 
 @dataclass(frozen=True)
+class StageProgress:
+    """The progress of a stage of a batch job that exchanges data through files.
+
+    Attributes:
+        parallelism: The number of tasks, or None until it is derived from the stage's input.
+        finished: The number of finished tasks.
+        running: The number of tasks that have a slot.
+        retries: The number of times that a task of the stage was repeated.
+        bytes_out: The bytes that the finished tasks have shuffled, before compression.
+    """
+
+    parallelism: int | None
+    finished: int
+    running: int
+    retries: int
+    bytes_out: int
+
+
+@dataclass(frozen=True)
 class Restart:
     """The cause of a job restart and the checkpoint that was restored.
 
@@ -70,6 +89,7 @@ class JobProgress:
             empty string.
         restarts: The number of restarts, including a pending restart.
         last_restarts: The most recent restarts, oldest first.
+        stages: The progress of each stage, producers first. Empty if the job is pipelined.
     """
 
     status: JobStatus
@@ -78,6 +98,7 @@ class JobProgress:
     waiting: str = ""
     restarts: int = 0
     last_restarts: tuple[Restart, ...] = ()
+    stages: tuple[StageProgress, ...] = ()
 
 
 class JobClient(ABC):

@@ -35,10 +35,10 @@ IGNORED_PREFIXES: Final = {
             jobmanager.web.backpressure. jobmanager.web.history web.history web.timeout web.tmpdir
             web.upload.dir historyserver.web.tmpdir jobmanager.web.checkpoints.history
             jobmanager.web.tmpdir jobmanager.web.upload.dir""",
-        "flowyarn has its own scheduler, without adaptive or speculative batch execution": """
-            execution.batch-shuffle-mode execution.batch.adaptive. execution.batch.speculative.
-            jobmanager.adaptive-batch-scheduler. jobmanager.partition.hybrid. slot.idle.timeout
-            job-event.store. slow-task-detector. taskmanager.load-balance.mode""",
+        "flowyarn has its own scheduler, without speculative execution or hybrid shuffle": """
+            execution.batch.speculative. jobmanager.adaptive-batch-scheduler.
+            jobmanager.partition.hybrid. job-event.store.
+            slow-task-detector. taskmanager.load-balance.mode""",
         "flowyarn uses its own timeouts and retries": """cleanup-strategy.exponential-delay.
             cleanup-strategy.fixed-delay. kubernetes.transactional-operation.
             resourcemanager.job.timeout

@@ -54,7 +54,8 @@ _section = "Pipeline"
 
 PARALLELISM_DEFAULT: ConfigOption[int] = _option(
     "parallelism.default", _INTEGER, 1, minimum=1,
-    description="Default parallelism of operators.",
+    description="Default parallelism of operators. If it is not set, a batch job on a cluster "
+    "derives the parallelism of each stage from the size of the stage's input.",
 )
 MAX_PARALLELISM: ConfigOption[int] = _option(
     "pipeline.max-parallelism", _INTEGER, -1,
@@ -129,6 +130,47 @@ INTERLEAVE_TIMERS: ConfigOption[bool] = _option(
     description="Whether event-time timers in BATCH mode fire in timestamp order between the "
     "records of their key, as they would in STREAMING mode. If false, all timers of a key fire "
     "after the key's last record, as in Flink.",
+)
+BATCH_SHUFFLE_MODE: ConfigOption[str | None] = _option(
+    "execution.batch-shuffle-mode", _ENUM, None,
+    choices=(
+        "ALL_EXCHANGES_PIPELINED", "ALL_EXCHANGES_BLOCKING", "ALL_EXCHANGES_HYBRID_FULL",
+        "ALL_EXCHANGES_HYBRID_SELECTIVE",
+    ),
+    description="Data exchange in BATCH mode. With ALL_EXCHANGES_BLOCKING, the job runs in stages "
+    "that exchange data through files, needs only one slot, and repeats only lost tasks. With "
+    "ALL_EXCHANGES_PIPELINED, all tasks run at the same time. The hybrid modes are treated as "
+    "blocking. By default, jobs on a cluster with shared storage use blocking exchanges.",
+)
+AUTO_PARALLELISM: ConfigOption[bool] = _option(
+    "execution.batch.adaptive.auto-parallelism.enabled", _BOOLEAN, True,
+    description="Whether a batch job with blocking exchanges derives the parallelism of each stage "
+    "from the size of the stage's input. Applies only on a cluster, and only if "
+    "`parallelism.default` is not set.",
+)
+AUTO_PARALLELISM_MIN: ConfigOption[int] = _option(
+    "execution.batch.adaptive.auto-parallelism.min-parallelism", _INTEGER, 1, minimum=1,
+    maximum=32768, old=("jobmanager.adaptive-batch-scheduler.min-parallelism",),
+    description="Lowest derived parallelism of a stage that does not read a source.",
+)
+AUTO_PARALLELISM_MAX: ConfigOption[int] = _option(
+    "execution.batch.adaptive.auto-parallelism.max-parallelism", _INTEGER, 128, minimum=1,
+    maximum=32768, old=("jobmanager.adaptive-batch-scheduler.max-parallelism",),
+    description="Highest derived parallelism of a stage.",
+)
+AUTO_PARALLELISM_BYTES: ConfigOption[int] = _option(
+    "execution.batch.adaptive.auto-parallelism.avg-data-volume-per-task", _MEMORY, 16 * _MB,
+    minimum=1, old=("jobmanager.adaptive-batch-scheduler.avg-data-volume-per-task",),
+    description="Input size per task from which the parallelism of a stage is derived. Shuffled "
+    "records count with their size before compression, and source files with their stored size.",
+)
+AUTO_PARALLELISM_SOURCE: ConfigOption[int | None] = _option(
+    "execution.batch.adaptive.auto-parallelism.default-source-parallelism", _INTEGER, None,
+    minimum=1, maximum=32768,
+    old=("jobmanager.adaptive-batch-scheduler.default-source-parallelism",),
+    description="Parallelism of a source whose size is unknown, and highest derived parallelism of "
+    "other sources. By default, `execution.batch.adaptive.auto-parallelism.max-parallelism` is "
+    "used. If neither option is set, a source of unknown size has parallelism 1.",
 )
 BUFFER_TIMEOUT_ENABLED: ConfigOption[bool] = _option(
     "execution.buffer-timeout.enabled", _BOOLEAN, True,
@@ -944,7 +986,13 @@ SLOT_REQUEST_TIMEOUT: ConfigOption[Duration] = _option(
     "slot.request.timeout", _DURATION, _min(5),
     description="Time that a job waits for slots before it fails. If a streaming job times out "
     "while restarting, its restart strategy decides whether it tries again. The job's setting "
-    "overrides the cluster's setting.",
+    "overrides the cluster's setting. For a batch job that runs in stages, the timeout applies "
+    "only while the job has no slot.",
+)
+SLOT_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
+    "slot.idle.timeout", _DURATION, _s(50),
+    description="Time after which a batch job that runs in stages releases a slot for which it has "
+    "no task. The job's setting overrides the cluster's setting.",
 )
 SLOTS_MIN: ConfigOption[int] = _option(
     "slotmanager.number-of-slots.min", _INTEGER, 0, minimum=0,
@@ -1811,7 +1859,7 @@ EXECUTION_MODE: ConfigOption[str] = _option(
     "execution-config.execution-mode", _ENUM, "PIPELINED",
     choices=("PIPELINED", "PIPELINED_FORCED", "BATCH", "BATCH_FORCED"),
     description="Data exchange mode, as set by `ExecutionConfig.set_execution_mode()`.",
-    no_effect="data exchanges are always pipelined",
+    no_effect="`execution.batch-shuffle-mode` selects the data exchange",
 )
 INPUT_DEPENDENCY: ConfigOption[str] = _option(
     "execution-config.input-dependency-constraint", _ENUM, "ANY", choices=("ANY", "ALL"),

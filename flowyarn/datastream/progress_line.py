@@ -1,6 +1,7 @@
 """The terminal progress line of an attached job, redrawn periodically and erased at the end.
 
     RUNNING  2/3 tasks  1,204,551 in  88,120 out  00:12
+    RUNNING  stage 2/3  5/16 tasks done  4 running  1.2 GiB shuffled  1 retry  03:40
 
 The line is drawn on standard error if that is a terminal. Restarts and the resources that the job
 is waiting for are printed as ordinary lines, even without a terminal. If standard output is a
@@ -13,10 +14,10 @@ from __future__ import annotations
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TextIO
 
-from flowyarn.common.job_client import JobClient, JobProgress, Restart
+from flowyarn.common.job_client import JobClient, JobProgress, Restart, StageProgress
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError
 from flowyarn.system.text import printable
@@ -197,7 +198,8 @@ def restart_lines(progress: JobProgress, last_reported: int) -> list[str]:
     causes: set[str] = set()
     for number, restart in enumerate(progress.last_restarts, first):
         if last_reported < number <= _completed_restarts(progress):
-            lines.append(f"restarted{_origin(restart)} ({_ordinal(number)} time): {restart.cause}")
+            event = "repeated tasks" if progress.stages else f"restarted{_origin(restart)}"
+            lines.append(f"{event} ({_ordinal(number)} time): {restart.cause}")
             if restart.detail not in details:
                 lines += [f"  {line}" for line in restart.detail.splitlines()]
             if restart.cause not in causes:
@@ -238,6 +240,9 @@ def progress_text(progress: JobProgress) -> str:
         return f"{progress.status.value}  {progress.waiting}  {_clock(progress.duration_ms)}"
     if progress.status is JobStatus.RESTARTING and progress.last_restarts:
         return f"RESTARTING  {progress.last_restarts[-1].cause}  {_clock(progress.duration_ms)}"
+    if progress.stages:
+        parts = progress.status.value, *_stage_parts(progress.stages), _clock(progress.duration_ms)
+        return "  ".join(parts)
     vertices = progress.vertices
     running = sum(vertex.parallelism for vertex in vertices if vertex.status == "RUNNING")
     total = sum(vertex.parallelism for vertex in vertices)
@@ -246,6 +251,28 @@ def progress_text(progress: JobProgress) -> str:
         f"{progress.status.value}  {running}/{total} tasks  "
         f"{records_read(progress):,} in  {records_out:,} out  {_clock(progress.duration_ms)}"
     )
+
+
+def _stage_parts(stages: Sequence[StageProgress]) -> Iterator[str]:
+    """Describe the first unfinished stage, and the totals of all stages."""
+    unfinished = (n for n, stage in enumerate(stages, 1) if stage.finished != stage.parallelism)
+    number = next(unfinished, len(stages))
+    current = stages[number - 1]
+    yield f"stage {number}/{len(stages)}"
+    yield f"{current.finished}/{current.parallelism or '?'} tasks done"
+    yield f"{sum(stage.running for stage in stages)} running"
+    if size := sum(stage.bytes_out for stage in stages):
+        yield f"{_size(size)} shuffled"
+    if retries := sum(stage.retries for stage in stages):
+        yield f"{retries} {'retry' if retries == 1 else 'retries'}"
+
+
+def _size(size: float) -> str:
+    for unit in ("KiB", "MiB", "GiB", "TiB"):  # noqa: B007 (the last unit is used)
+        size /= 1024
+        if size < 1000:
+            break
+    return f"{size:.1f} {unit}"
 
 
 def records_read(progress: JobProgress) -> int:

@@ -5,6 +5,7 @@
         high-availability/           the job store, unless `high-availability.storageDir` is set
         job-store                    the URL of the job store, if that option is set
         credentials/token            REST token; read access to this file grants client access
+        shuffle-<job id>/            the shuffle files of a running batch job
     results/<job id>.json            job result, written before the application ends (mode 0700)
     results/<job id>.failed-calls    the job's failed calls and program, for `flow debug`
     jobs/                            job records; see job_records.py

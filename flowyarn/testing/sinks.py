@@ -120,6 +120,7 @@ class _Coordination:
     operator_id = _OPERATOR
     operator_name = "Sink"
     batch = False
+    is_staged = False
     configuration: Mapping[str, str] = {}
     keeps_checkpoints = True  # a later job resumes from the last checkpoint
 

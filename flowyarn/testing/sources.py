@@ -116,7 +116,7 @@ class SourceRun:
 
     job_id = operator_id = run = "0" * 32
     operator_name = "Source"
-    batch = keeps_checkpoints = False
+    batch = is_staged = keeps_checkpoints = False
 
     def __init__(self, source: Source, rng: Random) -> None:
         self.rng = rng

@@ -11,9 +11,11 @@ from flowyarn_engine.jobmanager.control import control_plane as cp
 from tests.sim.bad_hosts import BadHostWorld, RelocationWorld
 from tests.sim.local_recovery import LocalRecoveryWorld
 from tests.sim.simulation import World
+from tests.sim.stages import StagedWorld
 
 WORLDS = {
-    world.__name__: world for world in (World, BadHostWorld, RelocationWorld, LocalRecoveryWorld)
+    world.__name__: world
+    for world in (World, BadHostWorld, RelocationWorld, LocalRecoveryWorld, StagedWorld)
 }
 
 

@@ -133,7 +133,7 @@ class World:
         from tests.sim.slot_properties import SlotProperties
 
         self.rng = Random(seed)
-        self.now = 0
+        self.now, self.end_ms = 0, END_MS
         self._queue: list[tuple[int, int, Timer]] = []
         self._sequence = 0
         self._posted: deque[cp.Event] = deque()
@@ -211,10 +211,10 @@ class World:
         # use.
         at_once = self.rng.choice([1, job_slots.DEPLOYED_AT_ONCE])
         with patch.object(job_slots, "DEPLOYED_AT_ONCE", at_once):
-            while self._queue and self._queue[0][0] <= END_MS:
+            while self._queue and self._queue[0][0] <= self.end_ms:
                 self.now, _, timer = heapq.heappop(self._queue)
                 timer.action()
-        self.now = END_MS
+        self.now = self.end_ms
         self.properties.at_the_end()
         self.checkpoint_properties.at_the_end()
 
@@ -302,7 +302,7 @@ class World:
                 manager.crash_connected()
             else:
                 manager.crash()
-                connection.stalled_until = END_MS + 1
+                connection.stalled_until = self.end_ms + 1
             self.later(self.rng.randrange(100, 3_000), self.come_by_itself)
         elif fate == "break" and connection is not None:
             connection.break_up(self.rng.randrange(3_000), self.rng.randrange(3_000))
@@ -348,6 +348,10 @@ class World:
     def cause(self, job_id: str, reason: pb.Failure) -> None:
         """Record a valid failure cause for a job."""
         self.causes.setdefault(job_id, []).append(reason)
+
+    def write_results(self, deployment: pb.TaskDeployment) -> list[pb.ShuffleResult]:
+        """Write the shuffle files of a finished task. Pipelined jobs have none."""
+        return []
 
     def consumers(self, producer: Task) -> list[Task]:
         return [

@@ -36,8 +36,10 @@ class SlotProperties:
             self.given_back.add(event.message.free_slot.allocation_id)
 
     def deployed(self, slot: Slot) -> None:
-        """Check that tasks are deployed to a slot's process only once."""
-        require(not slot.tasks, f"{slot.slot_id} was reused, but a restart requires new processes")
+        """Check that tasks are deployed to a slot's process only once, or after finished tasks."""
+        is_staged = self.world.jobs[slot.job_id].graph.shuffle_directory
+        tasks = [task for task in slot.tasks.values() if not is_staged or task.state != pb.FINISHED]
+        require(not tasks, f"{slot.slot_id} was reused, but a restart requires new processes")
 
     def saw(self, manager: TaskManager, command: core.Command) -> None:
         """Check a command from a TaskManager's state machine."""

@@ -86,6 +86,8 @@ class Task:
         if not self.alive:
             return
         world = self.slot.manager.world
+        if state == pb.FINISHED and self.job.graph.shuffle_directory:
+            self.send_operator_events()  # a sink sends its committables when it finishes
         self.state = state
         if reason is not None:
             world.cause(self.job.id, reason)
@@ -101,6 +103,8 @@ class Task:
 
     def say(self, state: int, reason: pb.Failure | None = None) -> None:
         update = pb.TaskState(attempt=self.deployment.attempt, state=state, failure=reason)
+        if state == pb.FINISHED:
+            update.results.extend(self.world.write_results(self.deployment))
         self.slot.say(pb.FromSlot(task_state=update))
 
     def begin(self) -> None:
@@ -160,8 +164,11 @@ class Task:
             world.later(world.rng.randrange(1, GRACE_MS), self.enter, pb.CANCELED)
 
     def send_events(self) -> None:
-        if not self.alive:
-            return
+        if self.alive:
+            self.send_operator_events()
+            self.world.later(self.world.rng.randrange(500, 4_000), self.send_events)
+
+    def send_operator_events(self) -> None:
         attempt = self.deployment.attempt
         for operator in self.deployment.vertex.operators:
             collects = operator.kind == COLLECT_KIND and self.checkpoints is None
@@ -174,8 +181,6 @@ class Task:
                     payload=self.id.encode(),
                 )
                 self.slot.say(pb.FromSlot(operator_event=event))
-        world = self.slot.manager.world
-        world.later(world.rng.randrange(500, 4_000), self.send_events)
 
 
 @dataclass(eq=False)

@@ -270,11 +270,15 @@ class CheckpointCoordinator:
                 self._complete_id,
             )
             self._commands.append(trigger)
+            self._publish_if_complete(pending)  # a job that runs in stages has no tasks left
 
     def _acknowledged(self, pending: PendingCheckpoint, event: Acknowledged) -> None:
         if event.attempt_id not in pending.job.tasks or pending.publishing:
             return
         pending.snapshots[event.attempt_id] = event.snapshot
+        self._publish_if_complete(pending)
+
+    def _publish_if_complete(self, pending: PendingCheckpoint) -> None:
         if len(pending.snapshots) < len(pending.job.tasks):
             return
         pending.publishing = True

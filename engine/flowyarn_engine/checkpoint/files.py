@@ -31,6 +31,9 @@ COPIES_MAX: Final = 8
 #: The permissions of a directory that only its owner can open.
 PRIVATE: Final = 0o700
 
+#: Returns the bytes of a file at an offset, up to a given number. Thread-safe.
+RangeReader = Callable[[int, int], bytes]
+
 
 class Files(Protocol):
     """The file system operations that checkpoints need.
@@ -81,6 +84,9 @@ class Files(Protocol):
 
     def chunks(self, path: str) -> Iterator[bytes]:
         """Yield the contents of a file in parts of about `remote.BUFFER_BYTES`."""
+
+    def range_reader(self, path: str) -> RangeReader:
+        """Return a function that reads parts of a file, without buffering."""
 
 
 class LocalFiles:
@@ -184,6 +190,16 @@ class LocalFiles:
         """Yield the contents of a file in parts."""
         with self.open(path) as file:
             yield from iter(partial(file.read, BUFFER_BYTES), b"")
+
+    def range_reader(self, path: str) -> RangeReader:
+        """Return a function that reads parts of a file."""
+
+        def read(offset: int, size: int) -> bytes:
+            with reading(path), open(local_path(path), "rb") as file:
+                file.seek(offset)
+                return file.read(size)
+
+        return read
 
 
 def _parent_mode(path: str) -> int:
@@ -291,14 +307,14 @@ def _can_link(source: Files, path: str, target: Files, copy: str) -> bool:
         return not is_private or not _parent_mode(local_path(path)) & 0o077
 
 
-def files_of(path: str) -> Files:
-    """Return the file system for a path or URL.
+def files_of(path: str, *, durable: bool = True) -> Files:
+    """Return the file system for a path or URL. See `LocalFiles` for `durable`.
 
     Raises:
         ConfigurationError: If no installed library supports the scheme, or the Hadoop configuration
             does not specify the HDFS address.
     """
     if is_local(path):
-        return LocalFiles()
+        return LocalFiles(durable=durable)
     hdfs.filesystem(path)
     return HdfsFiles() if path.partition(":")[0].lower() in hdfs.SCHEMES else ObjectFiles()

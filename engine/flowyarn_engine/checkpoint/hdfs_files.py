@@ -125,6 +125,20 @@ class HdfsFiles:
         while chunk := remote.call_with_timeout(path, next_chunk, self._timeout):
             yield chunk
 
+    def range_reader(self, path: str) -> Callable[[int, int], bytes]:
+        """Return a function that reads parts of a file. The NameNode is asked only once."""
+        file = self._call("read", path)
+
+        def read(offset: int, size: int) -> bytes:
+            size = min(size, len(file) - offset)  # the client panics beyond the end
+            if size <= 0:
+                return b""
+            return remote.call_with_timeout(
+                path, lambda: bytes(file.read_range(offset, size)), self._timeout
+            )
+
+        return read
+
     def _call(self, method: str, path: str, *arguments: Any) -> Any:
         call = getattr(hdfs.filesystem(path).client, method)
 

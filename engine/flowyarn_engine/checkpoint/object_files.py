@@ -134,6 +134,12 @@ class ObjectFiles:
             while chunk := file.read(remote.BUFFER_BYTES):
                 yield chunk
 
+    def range_reader(self, path: str) -> Callable[[int, int], bytes]:
+        """Return a function that reads parts of a file, with one request for each part."""
+        return lambda offset, size: self._call(
+            path, lambda files, plain: bytes(files.cat_file(plain, offset, offset + size))
+        )
+
     def _call(self, path: str, call: Callable[[Any, str], T]) -> T:
         files = hdfs.filesystem(path)
 

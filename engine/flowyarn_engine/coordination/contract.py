@@ -36,6 +36,8 @@ class CoordinatorContext(Protocol):
     Attributes:
         configuration: The job's options as a flat mapping.
         batch: Whether the job runs in `RuntimeExecutionMode.BATCH`.
+        is_staged: Whether the job runs in stages. Its subtasks then start at different times and
+            are repeated individually. Only coordinators take part in its single checkpoint.
         run: The prefix that all task attempt IDs in the current run of the job share (see
             `rpc/attempts.py`).
         shared: Objects shared by the job's coordinators. Each kind of coordinator uses its own
@@ -50,6 +52,7 @@ class CoordinatorContext(Protocol):
     parallelism: int
     configuration: Mapping[str, str]
     batch: bool
+    is_staged: bool
     run: str
     shared: dict[str, Any]
     keeps_checkpoints: bool

@@ -80,6 +80,7 @@ class _Context:
         self.run = run
         self.configuration: Mapping[str, str] = job.configuration
         self.batch = job.batch
+        self.is_staged = job.is_staged
         self.shared = runner.shared
         self.keeps_checkpoints = False
         self._runner = runner
@@ -107,8 +108,9 @@ class _Context:
         If `retains_events` is set, also store the event for replay after the subtask restarts.
         """
         if self.retains_events:
-            sent = self._sent.setdefault(subtask_index, deque(maxlen=SENT_MAX))
-            if len(sent) == SENT_MAX:
+            limit = None if self.is_staged else SENT_MAX  # a bounded input has finitely many splits
+            sent = self._sent.setdefault(subtask_index, deque(maxlen=limit))
+            if len(sent) == limit:
                 self._evicted[subtask_index] = sent[0][0]
             sent.append((self._last_snapshot_id, payload))
         if subtask_index in self._attempts:

@@ -5,6 +5,10 @@ savepoint. Without checkpointing, a bounded stream's committables are committed 
 have processed their input. In an unbounded stream without checkpointing, the subtasks commit their
 results themselves.
 
+In a batch job that runs in stages, each subtask sends its committables when it finishes. The
+coordinator drops those of an attempt that is repeated, and stores the others in the job's only
+checkpoint, which follows the end of all tasks.
+
 Commits run in order on a dedicated thread, because a committer may block on a server. Pending
 committables are part of the coordinator's state and are committed when that state is restored.
 During a re-snapshot, committables are retained until the copy is complete (see `resnapshot.py`).
@@ -32,7 +36,7 @@ from flowyarn.system.pause_detector import before_writing
 from flowyarn_engine.coordination.contract import OperatorCoordinator
 from flowyarn_engine.coordination.resnapshot import PendingCopy, snapshot_enumerators
 from flowyarn_engine.operators.sinks.operator import LAST, OF_STATE, sink_id
-from flowyarn_engine.rpc.attempts import is_earlier, is_first, is_later
+from flowyarn_engine.rpc.attempts import is_earlier, is_first, is_later, last_run_of_leader
 from flowyarn_engine.state import pickling
 
 logger = logging.getLogger(__name__)
@@ -51,6 +55,11 @@ class SinkCoordinator(OperatorCoordinator):
     """Commits the results of all subtasks of a sink."""
 
     _starts_resnapshot = False
+
+    @property
+    def outlives_subtasks(self) -> bool:
+        """Whether the job runs in stages, so that nothing is committed before all tasks end."""
+        return self.context.is_staged
 
     def check_start(self, restored_ids: Collection[str]) -> None:
         """Check that a new CDC snapshot leaves no stale rows, or decide to replace the table."""
@@ -84,7 +93,7 @@ class SinkCoordinator(OperatorCoordinator):
         #: Whether earlier attempts may have left uncommitted output to clean up. Set when a subtask
         #: restarts, and by `recover`, which also runs on the first start of a streaming job.
         self._has_earlier_attempts = False
-        #: Used only without checkpointing. `_sent` holds the committables received from each
+        #: Used only by tasks without checkpoints. `_sent` holds the committables received from each
         #: subtask. `_finished_subtasks` holds the subtasks that have sent all of their
         #: committables.
         self._sent: dict[int, list[bytes]] = {}
@@ -132,6 +141,8 @@ class SinkCoordinator(OperatorCoordinator):
         # idempotent: such sinks recognize results that are already committed.
         # A re-snapshot defers results, too.
         defers = type(self._sink).defer_commit is not Sink.defer_commit
+        if not committed:
+            self._clean_up_before_commit()
         if not committed or defers or self._copy is not None:
             self._commit(self._checkpoint_committables)
         self._replace_if_complete()
@@ -144,6 +155,9 @@ class SinkCoordinator(OperatorCoordinator):
             self._thread.do(partial(self._thread.watch_for_zombies, name, run))
 
     def commit(self, committables: Sequence[bytes], savepoint: bool = False) -> None:
+        if self.context.is_staged:
+            self._commit_stages()
+            return
         previous, self._checkpoint_committables = self._checkpoint_committables, committables
         self._is_savepoint = savepoint
         if savepoint:
@@ -161,6 +175,18 @@ class SinkCoordinator(OperatorCoordinator):
             )
         self._commit(committables)
         self._replace_if_complete(self._complete_id)
+
+    def _commit_stages(self) -> None:
+        """Commit the results of a job that runs in stages. A repeated call has no effect."""
+        if self._sent:
+            self._checkpoint_committables = self._sent_committables()
+            self._clean_up_before_commit()
+            self._commit_all_sent()
+
+    def _clean_up_before_commit(self) -> None:
+        is_needed = self.context.is_staged and self._has_earlier_attempts
+        if is_needed and self._sink.cleans_up_before_commit and self._checkpoint_committables:
+            self._clean_up()
 
     def _without_deferred(self, committables: Sequence[bytes]) -> list[bytes]:
         """Return the committables to commit now, and store those that the sink defers.
@@ -192,18 +218,24 @@ class SinkCoordinator(OperatorCoordinator):
                 self._copy.complete_at(checkpoint_id)
             return pickle.dumps(self._copy)
         left = self._open + self._deferred
+        if self.context.is_staged:
+            left += self._sent_committables()
         # Store even an empty state after a re-snapshot, so that a restore does not start another.
         return pickle.dumps(left) if left or self._spec.replaces_contents else None
 
     def subtask_ready(self, subtask_index: int, attempt_number: int) -> None:
         self._has_earlier_attempts = self._has_earlier_attempts or attempt_number > 0
 
+    def subtask_failed(self, subtask_index: int, attempt_number: int) -> None:
+        if self.context.is_staged:
+            self._sent.pop(subtask_index, None)
+
     def handle_event(self, subtask_index: int, payload: bytes) -> None:
         """Collect the committables that a subtask sends when checkpointing is disabled."""
         self._sent.setdefault(subtask_index, []).extend(pickle.loads(payload[1:]))
         if payload[:1] == LAST:
             self._finished_subtasks.add(subtask_index)
-            if not self.blob.job_bounded:
+            if not (self.blob.job_bounded or self.context.is_staged):
                 # In an unbounded job, commit as soon as all subtasks of this sink have finished.
                 # The job's other tasks may never finish.
                 self._commit_sent()
@@ -215,8 +247,11 @@ class SinkCoordinator(OperatorCoordinator):
                 self._replace_at_end_of_input()
 
     def _commit_all_sent(self) -> None:
-        sent, self._sent = self._sent, {}
-        self._commit([committable for _, part in sorted(sent.items()) for committable in part])
+        committables, self._sent = self._sent_committables(), {}
+        self._commit(committables)
+
+    def _sent_committables(self) -> list[bytes]:
+        return [committable for _, part in sorted(self._sent.items()) for committable in part]
 
     def end(self, finished: bool) -> None:
         """Commit the results that were waiting for the end of the job, then clean up."""
@@ -269,6 +304,8 @@ class SinkCoordinator(OperatorCoordinator):
     def _clean_up(self) -> None:
         name = sink_id(self.context.job_id, self.context.operator_id)
         run = self.context.run
+        if self.context.is_staged:  # repeated tasks have later IDs than the first attempts
+            run = last_run_of_leader(run)
         retained = () if self._copy is None else self._copy.committables
         referenced = [*self._checkpoint_committables, *retained]
         self._thread.do(partial(self._thread.clean_up, name, referenced, run))

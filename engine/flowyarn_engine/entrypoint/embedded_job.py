@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.completable_future import CompletableFuture, run_async
-from flowyarn.common.job_client import JobClient, JobProgress, VertexProgress
+from flowyarn.common.job_client import JobClient, JobProgress, StageProgress, VertexProgress
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.common.job_id import JobID
 from flowyarn.common.job_status import JobStatus
@@ -133,6 +133,10 @@ class EmbeddedJobClient(JobClient):
             ),
             restarts=view.restarts,
             last_restarts=view.last_restarts,
+            stages=tuple(
+                StageProgress(s.parallelism, s.finished, s.running, s.retries, s.bytes_out)
+                for s in view.stages
+            ),
         )
 
     def _view(self) -> JobView:

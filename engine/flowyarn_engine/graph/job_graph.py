@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +19,7 @@ from flowyarn.datastream.fragments import FragmentSpec
 from flowyarn.datastream.functions import CheckpointedFunction
 from flowyarn.datastream.operator_specs import (
     CollectSpec,
+    LegacySinkSpec,
     LegacySourceSpec,
     OperatorBlob,
     OperatorSpec,
@@ -31,7 +33,7 @@ from flowyarn.datastream.transformations import (
     Transformation,
     is_bounded,
 )
-from flowyarn.errors import ProgramError
+from flowyarn.errors import FlowyarnError, ProgramError
 from flowyarn_engine.functions.properties import facts_of
 from flowyarn_engine.graph import job_graph_pb2 as pb
 from flowyarn_engine.graph.chaining import Chain, build_chains
@@ -51,6 +53,7 @@ if TYPE_CHECKING:
     from flowyarn_engine.graph.stream_graph import StreamEdge, StreamGraph, StreamNode
 
 FORMAT_VERSION = 1
+_INPUT_BYTES_MAX = 2**63 - 1
 
 
 class BuiltJob(Struct, frozen=True, kw_only=True):
@@ -113,7 +116,10 @@ class _Builder(Struct, dict=True):
             batch=self.stream_graph.settings.runtime_mode == "BATCH",
             configuration=dict(self.stream_graph.configuration),
             coordinator_libraries_mib=_coordinator_libraries_mib(self.stream_graph),
+            auto_parallelism=self.stream_graph.settings.auto_parallelism,
         )
+        if graph.batch:
+            graph.pipelined_reason = _pipelined_reason(self.stream_graph.nodes)
         if self.environment is not None:
             graph.environment.CopyFrom(self.environment)
         _check_targets(self.stream_graph.nodes)
@@ -151,6 +157,8 @@ class _Builder(Struct, dict=True):
             is_source=head.is_source,
             is_sink=any(operator.node.is_sink for operator in chain.operators),
         )
+        if self.stream_graph.settings.auto_parallelism and not vertex.parallelism_set:
+            _estimate_input(vertex, head.transformation.spec)
         for operator in chain.operators:
             node, transformation = operator.node, operator.node.transformation
             vertex.operators.add(
@@ -164,6 +172,7 @@ class _Builder(Struct, dict=True):
                 has_coordinator=_has_coordinator(transformation.spec),
                 description=transformation.description or "",
                 identity=identities.get(node.id),
+                writes_directly=_writes_directly(transformation.spec),
             )
             if isinstance(transformation.spec, CollectSpec):
                 self.collect_ids[node.id] = ids[node.id]
@@ -295,6 +304,32 @@ def _describe_operator(node: StreamNode) -> str:
 def _has_coordinator(spec: OperatorSpec) -> bool:
     """Return whether the operator needs a split enumerator or a two-phase sink's committer."""
     return isinstance(spec, SourceSpec) or (isinstance(spec, SinkSpec) and spec.sink.two_phase)
+
+
+def _writes_directly(spec: OperatorSpec) -> bool:
+    """Return whether the operator is a sink in which a repeated task would leave duplicates."""
+    if isinstance(spec, SinkSpec):
+        return not (spec.sink.two_phase or spec.sink.is_idempotent)
+    return isinstance(spec, LegacySinkSpec)
+
+
+def _pipelined_reason(nodes: Iterable[StreamNode]) -> str:
+    """Return why a source or sink keeps a batch job from running in stages, or ""."""
+    for node in nodes:
+        spec = node.transformation.spec
+        if isinstance(spec, SourceSpec | SinkSpec):
+            connector = spec.source if isinstance(spec, SourceSpec) else spec.sink
+            if connector.pipelining_reason:
+                return f'"{node.name}" requires pipelined execution: {connector.pipelining_reason}'
+    return ""
+
+
+def _estimate_input(vertex: pb.JobVertex, head: OperatorSpec) -> None:
+    """Set the input size of a source vertex, if the source knows it."""
+    # The client may lack access to the input. If the job does too, its enumerator reports that.
+    with suppress(FlowyarnError):
+        if isinstance(head, SourceSpec) and (size := head.source.estimate_bytes()) is not None:
+            vertex.input_bytes = min(size, _INPUT_BYTES_MAX)
 
 
 def _coordinator_libraries_mib(graph: StreamGraph) -> int:

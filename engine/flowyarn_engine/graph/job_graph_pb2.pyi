@@ -36,7 +36,7 @@ ON_ANY_INPUT: ChangedFilters
 ON_NO_INPUT: ChangedFilters
 
 class OperatorDescriptor(_message.Message):
-    __slots__ = ("id", "uid", "name", "kind", "blob", "parent", "parent_tag", "has_coordinator", "description", "identity")
+    __slots__ = ("id", "uid", "name", "kind", "blob", "parent", "parent_tag", "has_coordinator", "description", "identity", "writes_directly")
     ID_FIELD_NUMBER: _ClassVar[int]
     UID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,7 @@ class OperatorDescriptor(_message.Message):
     HAS_COORDINATOR_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    WRITES_DIRECTLY_FIELD_NUMBER: _ClassVar[int]
     id: str
     uid: str
     name: str
@@ -57,7 +58,8 @@ class OperatorDescriptor(_message.Message):
     has_coordinator: bool
     description: str
     identity: StateIdentity
-    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., blob: _Optional[str] = ..., parent: _Optional[int] = ..., parent_tag: _Optional[str] = ..., has_coordinator: bool = ..., description: _Optional[str] = ..., identity: _Optional[_Union[StateIdentity, _Mapping]] = ...) -> None: ...
+    writes_directly: bool
+    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., blob: _Optional[str] = ..., parent: _Optional[int] = ..., parent_tag: _Optional[str] = ..., has_coordinator: bool = ..., description: _Optional[str] = ..., identity: _Optional[_Union[StateIdentity, _Mapping]] = ..., writes_directly: bool = ...) -> None: ...
 
 class StateIdentity(_message.Message):
     __slots__ = ("meaning", "label", "filters", "sinks", "outputs", "inputs", "is_sink", "left_filters", "right_filters", "has_paths", "paths", "results", "emits_updates", "needs_history", "is_transient")
@@ -122,7 +124,7 @@ class StateInput(_message.Message):
     def __init__(self, index: _Optional[int] = ..., operator_id: _Optional[str] = ...) -> None: ...
 
 class JobVertex(_message.Message):
-    __slots__ = ("id", "name", "operators", "parallelism", "max_parallelism", "slot_sharing_group", "is_source", "is_sink", "pipeline", "parallelism_set", "max_parallelism_set")
+    __slots__ = ("id", "name", "operators", "parallelism", "max_parallelism", "slot_sharing_group", "is_source", "is_sink", "pipeline", "parallelism_set", "max_parallelism_set", "input_bytes")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     OPERATORS_FIELD_NUMBER: _ClassVar[int]
@@ -134,6 +136,7 @@ class JobVertex(_message.Message):
     PIPELINE_FIELD_NUMBER: _ClassVar[int]
     PARALLELISM_SET_FIELD_NUMBER: _ClassVar[int]
     MAX_PARALLELISM_SET_FIELD_NUMBER: _ClassVar[int]
+    INPUT_BYTES_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     operators: _containers.RepeatedCompositeFieldContainer[OperatorDescriptor]
@@ -145,10 +148,11 @@ class JobVertex(_message.Message):
     pipeline: int
     parallelism_set: bool
     max_parallelism_set: bool
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., operators: _Optional[_Iterable[_Union[OperatorDescriptor, _Mapping]]] = ..., parallelism: _Optional[int] = ..., max_parallelism: _Optional[int] = ..., slot_sharing_group: _Optional[str] = ..., is_source: bool = ..., is_sink: bool = ..., pipeline: _Optional[int] = ..., parallelism_set: bool = ..., max_parallelism_set: bool = ...) -> None: ...
+    input_bytes: int
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., operators: _Optional[_Iterable[_Union[OperatorDescriptor, _Mapping]]] = ..., parallelism: _Optional[int] = ..., max_parallelism: _Optional[int] = ..., slot_sharing_group: _Optional[str] = ..., is_source: bool = ..., is_sink: bool = ..., pipeline: _Optional[int] = ..., parallelism_set: bool = ..., max_parallelism_set: bool = ..., input_bytes: _Optional[int] = ...) -> None: ...
 
 class JobEdge(_message.Message):
-    __slots__ = ("index", "source", "source_operator", "source_tag", "target", "target_input", "partitioner", "partitioner_blob", "type_blob", "buffer_timeout_ms")
+    __slots__ = ("index", "source", "source_operator", "source_tag", "target", "target_input", "partitioner", "partitioner_blob", "type_blob", "buffer_timeout_ms", "blocking")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     SOURCE_OPERATOR_FIELD_NUMBER: _ClassVar[int]
@@ -159,6 +163,7 @@ class JobEdge(_message.Message):
     PARTITIONER_BLOB_FIELD_NUMBER: _ClassVar[int]
     TYPE_BLOB_FIELD_NUMBER: _ClassVar[int]
     BUFFER_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    BLOCKING_FIELD_NUMBER: _ClassVar[int]
     index: int
     source: str
     source_operator: int
@@ -169,7 +174,8 @@ class JobEdge(_message.Message):
     partitioner_blob: str
     type_blob: str
     buffer_timeout_ms: int
-    def __init__(self, index: _Optional[int] = ..., source: _Optional[str] = ..., source_operator: _Optional[int] = ..., source_tag: _Optional[str] = ..., target: _Optional[str] = ..., target_input: _Optional[int] = ..., partitioner: _Optional[_Union[Partitioner, str]] = ..., partitioner_blob: _Optional[str] = ..., type_blob: _Optional[str] = ..., buffer_timeout_ms: _Optional[int] = ...) -> None: ...
+    blocking: bool
+    def __init__(self, index: _Optional[int] = ..., source: _Optional[str] = ..., source_operator: _Optional[int] = ..., source_tag: _Optional[str] = ..., target: _Optional[str] = ..., target_input: _Optional[int] = ..., partitioner: _Optional[_Union[Partitioner, str]] = ..., partitioner_blob: _Optional[str] = ..., type_blob: _Optional[str] = ..., buffer_timeout_ms: _Optional[int] = ..., blocking: bool = ...) -> None: ...
 
 class CachedFile(_message.Message):
     __slots__ = ("name", "path", "blob", "executable")
@@ -232,7 +238,7 @@ class Environment(_message.Message):
     def __init__(self, digest: _Optional[str] = ..., python_files: _Optional[_Iterable[str]] = ..., archives: _Optional[_Iterable[str]] = ..., requirements: _Optional[str] = ..., python_executable: _Optional[str] = ..., local_paths: _Optional[_Iterable[str]] = ..., working_directory: _Optional[str] = ..., stored: _Optional[_Mapping[str, str]] = ..., settings: _Optional[str] = ..., classes: _Optional[_Mapping[str, str]] = ..., program: _Optional[str] = ..., python_version: _Optional[str] = ..., packages_directory: _Optional[str] = ..., archives_directory: _Optional[str] = ..., variables: _Optional[bytes] = ...) -> None: ...
 
 class JobGraph(_message.Message):
-    __slots__ = ("format_version", "job_id", "name", "vertices", "edges", "batch", "configuration", "environment", "cached_files", "plan_json", "blobs", "owner", "savepoint_path", "allow_non_restored_state", "cancel_on_client_exit", "changed_filters", "allow_unmatched_retractions", "coordinator_libraries_mib")
+    __slots__ = ("format_version", "job_id", "name", "vertices", "edges", "batch", "configuration", "environment", "cached_files", "plan_json", "blobs", "owner", "savepoint_path", "allow_non_restored_state", "cancel_on_client_exit", "changed_filters", "allow_unmatched_retractions", "coordinator_libraries_mib", "auto_parallelism", "pipelined_reason", "shuffle_directory")
     class ConfigurationEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -258,6 +264,9 @@ class JobGraph(_message.Message):
     CHANGED_FILTERS_FIELD_NUMBER: _ClassVar[int]
     ALLOW_UNMATCHED_RETRACTIONS_FIELD_NUMBER: _ClassVar[int]
     COORDINATOR_LIBRARIES_MIB_FIELD_NUMBER: _ClassVar[int]
+    AUTO_PARALLELISM_FIELD_NUMBER: _ClassVar[int]
+    PIPELINED_REASON_FIELD_NUMBER: _ClassVar[int]
+    SHUFFLE_DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     format_version: int
     job_id: str
     name: str
@@ -276,4 +285,7 @@ class JobGraph(_message.Message):
     changed_filters: ChangedFilters
     allow_unmatched_retractions: bool
     coordinator_libraries_mib: int
-    def __init__(self, format_version: _Optional[int] = ..., job_id: _Optional[str] = ..., name: _Optional[str] = ..., vertices: _Optional[_Iterable[_Union[JobVertex, _Mapping]]] = ..., edges: _Optional[_Iterable[_Union[JobEdge, _Mapping]]] = ..., batch: bool = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[CachedFile, _Mapping]]] = ..., plan_json: _Optional[str] = ..., blobs: _Optional[_Iterable[str]] = ..., owner: _Optional[str] = ..., savepoint_path: _Optional[str] = ..., allow_non_restored_state: bool = ..., cancel_on_client_exit: bool = ..., changed_filters: _Optional[_Union[ChangedFilters, str]] = ..., allow_unmatched_retractions: bool = ..., coordinator_libraries_mib: _Optional[int] = ...) -> None: ...
+    auto_parallelism: bool
+    pipelined_reason: str
+    shuffle_directory: str
+    def __init__(self, format_version: _Optional[int] = ..., job_id: _Optional[str] = ..., name: _Optional[str] = ..., vertices: _Optional[_Iterable[_Union[JobVertex, _Mapping]]] = ..., edges: _Optional[_Iterable[_Union[JobEdge, _Mapping]]] = ..., batch: bool = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[CachedFile, _Mapping]]] = ..., plan_json: _Optional[str] = ..., blobs: _Optional[_Iterable[str]] = ..., owner: _Optional[str] = ..., savepoint_path: _Optional[str] = ..., allow_non_restored_state: bool = ..., cancel_on_client_exit: bool = ..., changed_filters: _Optional[_Union[ChangedFilters, str]] = ..., allow_unmatched_retractions: bool = ..., coordinator_libraries_mib: _Optional[int] = ..., auto_parallelism: bool = ..., pipelined_reason: _Optional[str] = ..., shuffle_directory: _Optional[str] = ...) -> None: ...

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
+from flowyarn.config.batch import has_auto_parallelism
 from flowyarn.errors import ConfigurationError
 
 
@@ -21,6 +22,7 @@ class GraphSettings(Struct, frozen=True, kw_only=True):
         runtime_mode: STREAMING or BATCH. The API has already resolved AUTOMATIC.
         auto_generate_uids: Whether operators without an explicit uid are allowed.
         generic_types: Whether records may have an unknown type, as long as they can be pickled.
+        auto_parallelism: Whether the JobManager may replace the default parallelism.
     """
 
     parallelism: int = 1
@@ -30,6 +32,7 @@ class GraphSettings(Struct, frozen=True, kw_only=True):
     runtime_mode: str = "STREAMING"
     auto_generate_uids: bool = True
     generic_types: bool = True
+    auto_parallelism: bool = False
 
     @staticmethod
     def of(configuration: Mapping[str, str]) -> GraphSettings:
@@ -56,4 +59,5 @@ class GraphSettings(Struct, frozen=True, kw_only=True):
             runtime_mode=mode,
             auto_generate_uids=values.get(options.AUTO_GENERATE_UIDS),
             generic_types=values.get(options.GENERIC_TYPES),
+            auto_parallelism=mode == "BATCH" and has_auto_parallelism(values),
         )

@@ -189,7 +189,7 @@ def _node(
     _check_parallelism(node)
     for index, group in enumerate(origins):
         for origin in group:
-            node.in_edges.append(_edge(origin, node, index))
+            node.in_edges.append(_edge(origin, node, index, settings))
     return node
 
 
@@ -225,7 +225,9 @@ def _origins(
         yield from _origins(upstream, nodes, tag, partition)
 
 
-def _edge(origin: _Origin, target: StreamNode, input_index: int) -> StreamEdge:
+def _edge(
+    origin: _Origin, target: StreamNode, input_index: int, settings: GraphSettings
+) -> StreamEdge:
     source = origin.node
     if origin.partition is not None:
         partitioner = origin.partition.partitioner
@@ -237,6 +239,8 @@ def _edge(origin: _Origin, target: StreamNode, input_index: int) -> StreamEdge:
                 hint="set the same parallelism on both operators, or use rebalance(), rescale(), "
                 "shuffle(), broadcast() or global_() instead of forward()",
             )
+    elif settings.auto_parallelism and source.parallelism_set != target.parallelism_set:
+        partitioner = _REBALANCE  # a forward edge would impose the explicit parallelism on both
     else:
         partitioner = _FORWARD if source.parallelism == target.parallelism else _REBALANCE
     return StreamEdge(

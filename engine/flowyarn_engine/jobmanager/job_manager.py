@@ -43,6 +43,7 @@ from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
     set_dead_letter_options,
     temporary_storage,
 )
+from flowyarn_engine.jobmanager.jobmaster.stage_settings import plan_stages, stage_settings
 from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageResponse
 from flowyarn_engine.jobmanager.monitoring import views
 from flowyarn_engine.jobmanager.monitoring.archive import Archive
@@ -58,6 +59,7 @@ from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
 from flowyarn_engine.jobmanager.storage.failed_call_store import FailedCalls
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
+from flowyarn_engine.jobmanager.storage.shuffle_directories import ShuffleDirectories
 from flowyarn_engine.jobmanager.task_manager_connections import TaskManagerConnections
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
@@ -79,8 +81,8 @@ class JobManager:
             coordinators fail.
         blob_directory: An existing directory for blobs that is private to this user, or None to
             store blobs in memory.
-        checkpoints: The checkpoint storage to use if no option specifies one, or None for a
-            temporary directory.
+        checkpoints: The checkpoint storage to use if no option specifies one, or None for an
+            embedded cluster, which uses a temporary directory.
         persistence: Persists the jobs that this JobManager leads so that they outlive it, or None
             if jobs are not persisted.
         driver: Starts TaskManagers, or None if they are started externally.
@@ -128,6 +130,7 @@ class JobManager:
         self._archivist = archivist
         self.archives: dict[str, Archive] = {}
         rng = Random()
+        self._is_embedded = checkpoints is None
         self._default_storage = checkpoints or temporary_storage(configuration, shared=True)
         self._checkpoint_settings = partial(
             checkpoint_settings,
@@ -141,10 +144,17 @@ class JobManager:
             lambda graph: restart_strategy(configuration, graph, rng),
             self._checkpoint_settings,
             partial(exclusion_settings, configuration),
+            partial(stage_settings, configuration),
         )
         master = self._plane.dispatcher.master
         self._storages = JobStorages(
             self._storage_settings, self._on_storage_result, self.now_ms, persistence
+        )
+        self._shuffle = ShuffleDirectories(
+            self._default_storage,
+            lambda request, reason: self._post(
+                cp.ShuffleOpened(request.job_id, request.run, reason, self.now_ms())
+            ),
         )
         self.ends = JobTermination(
             self._plane, self._storages, persistence, archivist, self._changed, self.now_ms
@@ -165,6 +175,7 @@ class JobManager:
                 self._plane.dispatcher,
                 self._blobs,
                 self._storages,
+                self._shuffle,
                 self._checkpoint_settings,
                 self._post,
                 self.now_ms,
@@ -277,6 +288,7 @@ class JobManager:
         await self.failed_calls.close(grace_s)
         if not (self._abandoned or will_restart):
             await self._storages.wait_idle(grace_s)
+            await self._shuffle.wait_idle(grace_s)
 
     async def _wait_settled(self, job_id: str) -> None:
         while not self.ends.is_settled(job_id):
@@ -346,6 +358,7 @@ class JobManager:
             await self._admit(graph, self._active_jobs)
         set_dead_letter_options(self.configuration, graph, self._default_storage)
         self._scaling.fit(graph)
+        plan_stages(self.configuration, graph, self._default_storage, is_embedded=self._is_embedded)
         self._blobs.add(graph.job_id, graph.blobs, blobs)
         if self._recovery is not None:
             await self._recovery.keep(graph)
@@ -554,6 +567,9 @@ class JobManager:
                 self._coordinators.stop(command.job_id)
             case jm.UseStorage():
                 self._storages.use(command.job_id, command.action)
+            case jm.OpenShuffleDirectory() | jm.RemoveShuffleFiles():
+                # The next leader uses the same directory, and both actions delete files in it.
+                self._if_leader(partial(self._shuffle.execute, command))
             case jm.SavepointAnswered():
                 self.savepoints.answered(command.response)
             case jm.Collected():

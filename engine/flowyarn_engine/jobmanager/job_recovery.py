@@ -14,13 +14,14 @@ from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
-from flowyarn_engine.jobmanager.jobmaster.job_messages import JobEnd, Recovered
+from flowyarn_engine.jobmanager.jobmaster.job_messages import JobEnd, Recovered, RemoveShuffleFiles
 from flowyarn_engine.jobmanager.monitoring.archive import Archive
 from flowyarn_engine.jobmanager.monitoring.archive import read as read_archive
 from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
 from flowyarn_engine.jobmanager.storage.job_store import StoredJob
+from flowyarn_engine.jobmanager.storage.shuffle_directories import ShuffleDirectories
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import failure
 
@@ -37,6 +38,7 @@ class JobRecovery:
         dispatcher: Validates graphs and owns the JobMasters of submitted jobs.
         blobs: The files of running jobs.
         storages: The checkpoint storage of each job.
+        shuffle: The directories for shuffle files.
         checkpoint_settings: Returns a job's checkpoint settings, or None if it has no checkpoints.
         post: Posts an event to the control plane.
         now_ms: Returns the current time.
@@ -48,6 +50,7 @@ class JobRecovery:
         dispatcher: Dispatcher,
         blobs: BlobStore,
         storages: JobStorages,
+        shuffle: ShuffleDirectories,
         checkpoint_settings: Callable[[graph_pb.JobGraph], JobCheckpointSettings | None],
         post: Callable[[cp.Event], None],
         now_ms: Callable[[], int],
@@ -56,6 +59,7 @@ class JobRecovery:
         self._dispatcher = dispatcher
         self._blobs = blobs
         self._storages = storages
+        self._shuffle = shuffle
         self._checkpoint_settings = checkpoint_settings
         self._post = post
         self._now_ms = now_ms
@@ -111,6 +115,9 @@ class JobRecovery:
                 self._blobs.add(job.graph.job_id, job.graph.blobs, blobs)
         archives, now_ms = {}, self._now_ms()
         for job in sorted(jobs, key=lambda job: job.end.ended_ms if job.end else now_ms):
+            if job.graph.shuffle_directory and (job.end is not None or begins_empty):
+                directory = job.graph.shuffle_directory
+                self._shuffle.execute(RemoveShuffleFiles(job.graph.job_id, directory, is_last=True))
             if job.end is not None:
                 self._register_terminated(job, job.end, now_ms)
                 if job.archive:

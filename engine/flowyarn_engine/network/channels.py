@@ -231,6 +231,17 @@ class InputChannel(Protocol):
         ...
 
 
+class StoredChannel(InputChannel, Protocol):
+    """An input channel that reads the stored output of producers that have finished."""
+
+    #: The operator input that the channel feeds.
+    input_index: int
+
+    def start(self, arrived: Callable[[], None], fail: Callable[[Exception], None]) -> None:
+        """Start reading, and report each element or an error from any thread."""
+        ...
+
+
 class LocalChannel:
     """An in-process channel: a queue between two subtasks in the same slot.
 

@@ -22,7 +22,7 @@ from flowyarn.datastream.transformations import PartitionerKind, PartitionerSpec
 from flowyarn.errors import AuthenticationError
 from flowyarn.system.clock import Clock, SystemClock
 from flowyarn_engine.graph import job_graph_pb2
-from flowyarn_engine.network.channels import LocalChannel, OutputChannel, Sink
+from flowyarn_engine.network.channels import LocalChannel, OutputChannel, Sink, StoredChannel
 from flowyarn_engine.network.connection import RemoteChannel, RemoteSink
 from flowyarn_engine.network.credit import channel_bytes
 from flowyarn_engine.network.handshake import Identity
@@ -139,17 +139,22 @@ class DataPlane:
             ports = start.data_ports or (0,)
             self.address = self._transport.listen(start.bind_host, start.work_dir, ports)
 
-    def input_gate(self, deployment: pb.TaskDeployment) -> ChannelInputGate:
-        """Create a subtask's input gate and request its channels."""
-        return self.join(self._producers.channels(deployment))
+    def input_gate(
+        self, deployment: pb.TaskDeployment, stored: Sequence[StoredChannel] = ()
+    ) -> ChannelInputGate:
+        """Create a subtask's input gate, request its channels, and start the `stored` channels."""
+        return self.join(self._producers.channels(deployment), stored)
 
-    def join(self, inputs: Sequence[InputChannel]) -> ChannelInputGate:
-        """Create an input gate for `inputs` and request its channels."""
+    def join(
+        self, inputs: Sequence[InputChannel], stored: Sequence[StoredChannel] = ()
+    ) -> ChannelInputGate:
+        """Create an input gate for `inputs` and `stored`, and request or start its channels."""
         input_index = [input_channel.input_index for input_channel in inputs]
+        input_index += [channel.input_index for channel in stored]
         width = max(Counter(input_index).values(), default=0)
         period_ms = self._period_ms(width, _DEFAULT_TIMEOUT_MS)
         result = ChannelInputGate(input_index, self._debloat_enabled, period_ms)
-        credit_bytes = channel_bytes(len(inputs), self._credit_bytes)
+        credit_bytes = channel_bytes(len(input_index), self._credit_bytes)
         channels: list[LocalChannel | RemoteChannel] = []
         for index, descriptor in enumerate(inputs):
             arrived = partial(result.arrived, index)
@@ -159,7 +164,9 @@ class DataPlane:
                 number = next(self._numbers)
                 remote = RemoteChannel(number, credit_bytes, result.pace, arrived, result.fail)
                 channels.append(remote)
-        result.connect(channels)
+        result.connect([*channels, *stored])
+        for index, reader in enumerate(stored, len(channels)):
+            reader.start(partial(result.arrived, index), result.fail)
         for descriptor, channel in zip(inputs, channels, strict=True):
             if isinstance(channel, LocalChannel):
                 channel.on_released = partial(self._registry.withdraw, descriptor.key)
@@ -186,9 +193,7 @@ class DataPlane:
         partitions = []
         for descriptor in deployment.partitions:
             edge = edges[descriptor.edge]
-            spec = (specs or {}).get(edge.index) or PartitionerSpec(
-                PartitionerKind[job_graph_pb2.Partitioner.Name(edge.partitioner)]
-            )
+            spec = partitioner_spec(edge, specs or {})
             is_parallel = max(deployment.vertex.parallelism, descriptor.num_channels) > 1
             partition = ChannelResultPartition(
                 create_partitioner(
@@ -228,6 +233,14 @@ class DataPlane:
         """Handle a channel request from a consumer in another slot (I/O loop)."""
         sink.on_released = partial(self._registry.withdraw, key)
         self._registry.request(key, sink)
+
+
+def partitioner_spec(
+    edge: job_graph_pb2.JobEdge, specs: Mapping[int, PartitionerSpec]
+) -> PartitionerSpec:
+    """Return the partitioner of an edge. `specs` has those with a blob, by edge index."""
+    kind = PartitionerKind[job_graph_pb2.Partitioner.Name(edge.partitioner)]
+    return specs.get(edge.index) or PartitionerSpec(kind)
 
 
 def _certificates(start: pb.StartSlot) -> Certificates | None:

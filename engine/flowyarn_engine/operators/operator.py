@@ -124,6 +124,8 @@ class TaskInfo(Struct, frozen=True):
             re-emits it after `open`.
         buffer_timeout_ms: The latency budget for pacing (see `pacing.py`). 0 disables pacing.
         checkpoint_directory: The job's checkpoint directory, or "" if tasks cannot access it.
+        is_staged: Whether the task belongs to a batch job that runs in stages.
+        stored_inputs: The inputs of the head operator that are read only from shuffle files.
     """
 
     job_id: str
@@ -142,6 +144,8 @@ class TaskInfo(Struct, frozen=True):
     restored_watermark: int | None = None
     buffer_timeout_ms: int = 0
     checkpoint_directory: str = ""
+    is_staged: bool = False
+    stored_inputs: frozenset[int] = frozenset()
 
     @property
     def name_with_subtasks(self) -> str:

@@ -25,6 +25,7 @@ from flowyarn_engine.jobmanager.monitoring.views import (
     IoView,
     JobSummary,
     JobView,
+    StageView,
     SubtaskView,
     VertexView,
 )
@@ -115,8 +116,9 @@ def job_details(job: JobView) -> Json:
 
     flowyarn adds the fields `waiting` (a one-line reason why the job is waiting), `waiting-since`
     (when that wait began, or -1), `restarts` (the restart count), `diagnosis` (detected problems),
-    `excluded-hosts` (the hosts that the job avoids) and `has-statements` (whether the job has SQL
-    statements to display).
+    `excluded-hosts` (the hosts that the job avoids), `has-statements` (whether the job has SQL
+    statements to display), `stages` (see `StageView`) and `pipelined-reason` (why a batch job
+    cannot run in stages).
     """
     return {
         "jid": job.id,
@@ -142,6 +144,20 @@ def job_details(job: JobView) -> Json:
             for e in job.exclusions
         ],
         "has-statements": "statements" in _stored_plan(job),
+        "stages": list(map(_stage, job.stages)),
+        "pipelined-reason": job.pipelined_reason,
+    }
+
+
+def _stage(stage: StageView) -> Json:
+    return {
+        "vertices": list(stage.vertex_ids),
+        "parallelism": stage.parallelism,
+        "finished": stage.finished,
+        "running": stage.running,
+        "retries": stage.retries,
+        "read-bytes": stage.bytes_in,
+        "write-bytes": stage.bytes_out,
     }
 
 
@@ -185,8 +201,12 @@ def _stored_plan(job: JobView) -> Json:
 
 
 def plan(job: JobView) -> Json:
-    """Return the job's plan, updated with the job's current ID and name."""
+    """Return the job's plan, updated with the job's current ID, name and parallelism."""
     job_plan = _stored_plan(job)
+    parallelism = {vertex.id: vertex.parallelism for vertex in job.vertices}
+    for node in job_plan["nodes"]:
+        if node["id"] in parallelism:
+            node["parallelism"] = parallelism[node["id"]]
     job_plan.pop("statements", None)  # their literals are only for the cluster's owner
     job_plan.update(
         {"jid": job.id, "name": job.name, "type": "BATCH" if job.batch else "STREAMING"}
@@ -203,7 +223,7 @@ def job_config(job: JobView, cluster: Configuration) -> Json:
         "jid": job.id,
         "name": job.name,
         "execution-config": {
-            "execution-mode": "PIPELINED",
+            "execution-mode": "BATCH" if job.stages else "PIPELINED",
             "restart-strategy": job_strategy or cluster.get(options.RESTART_STRATEGY) or default,
             "job-parallelism": int(job.configuration.get("parallelism.default", 1)),
             "object-reuse-mode": Configuration(job.configuration).get(options.OBJECT_REUSE),

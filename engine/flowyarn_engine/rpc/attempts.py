@@ -32,6 +32,11 @@ def run_prefix(job_id: str, epoch: str, attempt_number: int) -> str:
     return f"{job_id[:_JOB_DIGITS]:0>6}{leader & 0xFFFF:04x}{attempt_number & 0xFFFFFF:06x}"
 
 
+def last_run_of_leader(run: str) -> str:
+    """Return the highest prefix that the leader of `run` can give to an attempt of the job."""
+    return run[:-6] + "f" * 6
+
+
 def is_later(attempt_id: str, run: str) -> bool:
     """Return whether an attempt belongs to a later run of the same job.
 

@@ -118,6 +118,52 @@ class ResultPartition(_message.Message):
     consumer_max_parallelism: int
     def __init__(self, edge: _Optional[int] = ..., num_channels: _Optional[int] = ..., consumer_parallelism: _Optional[int] = ..., consumer_max_parallelism: _Optional[int] = ...) -> None: ...
 
+class ShuffleOutput(_message.Message):
+    __slots__ = ("edge", "directory", "subpartitions", "key_groups", "inline_bytes_max", "is_adaptive")
+    EDGE_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    SUBPARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    KEY_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    INLINE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    IS_ADAPTIVE_FIELD_NUMBER: _ClassVar[int]
+    edge: int
+    directory: str
+    subpartitions: int
+    key_groups: int
+    inline_bytes_max: int
+    is_adaptive: bool
+    def __init__(self, edge: _Optional[int] = ..., directory: _Optional[str] = ..., subpartitions: _Optional[int] = ..., key_groups: _Optional[int] = ..., inline_bytes_max: _Optional[int] = ..., is_adaptive: bool = ...) -> None: ...
+
+class ShuffleResult(_message.Message):
+    __slots__ = ("edge", "file", "inline", "index_offset", "spills", "bytes")
+    EDGE_FIELD_NUMBER: _ClassVar[int]
+    FILE_FIELD_NUMBER: _ClassVar[int]
+    INLINE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SPILLS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    edge: int
+    file: str
+    inline: bytes
+    index_offset: int
+    spills: int
+    bytes: int
+    def __init__(self, edge: _Optional[int] = ..., file: _Optional[str] = ..., inline: _Optional[bytes] = ..., index_offset: _Optional[int] = ..., spills: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
+
+class ShuffleInput(_message.Message):
+    __slots__ = ("input_index", "directory", "results", "first_subpartition", "end_subpartition")
+    INPUT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SUBPARTITION_FIELD_NUMBER: _ClassVar[int]
+    END_SUBPARTITION_FIELD_NUMBER: _ClassVar[int]
+    input_index: int
+    directory: str
+    results: _containers.RepeatedCompositeFieldContainer[ShuffleResult]
+    first_subpartition: int
+    end_subpartition: int
+    def __init__(self, input_index: _Optional[int] = ..., directory: _Optional[str] = ..., results: _Optional[_Iterable[_Union[ShuffleResult, _Mapping]]] = ..., first_subpartition: _Optional[int] = ..., end_subpartition: _Optional[int] = ...) -> None: ...
+
 class Checkpointing(_message.Message):
     __slots__ = ("directory", "exactly_once", "inline_bytes_max", "incremental", "on_demand")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
@@ -133,7 +179,7 @@ class Checkpointing(_message.Message):
     def __init__(self, directory: _Optional[str] = ..., exactly_once: bool = ..., inline_bytes_max: _Optional[int] = ..., incremental: bool = ..., on_demand: bool = ...) -> None: ...
 
 class TaskDeployment(_message.Message):
-    __slots__ = ("attempt", "vertex", "edges", "gates", "partitions", "restore", "checkpointing")
+    __slots__ = ("attempt", "vertex", "edges", "gates", "partitions", "restore", "checkpointing", "shuffle_inputs", "shuffle_outputs")
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     VERTEX_FIELD_NUMBER: _ClassVar[int]
     EDGES_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +187,8 @@ class TaskDeployment(_message.Message):
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     RESTORE_FIELD_NUMBER: _ClassVar[int]
     CHECKPOINTING_FIELD_NUMBER: _ClassVar[int]
+    SHUFFLE_INPUTS_FIELD_NUMBER: _ClassVar[int]
+    SHUFFLE_OUTPUTS_FIELD_NUMBER: _ClassVar[int]
     attempt: ExecutionAttempt
     vertex: _job_graph_pb2.JobVertex
     edges: _containers.RepeatedCompositeFieldContainer[_job_graph_pb2.JobEdge]
@@ -148,10 +196,12 @@ class TaskDeployment(_message.Message):
     partitions: _containers.RepeatedCompositeFieldContainer[ResultPartition]
     restore: bytes
     checkpointing: Checkpointing
-    def __init__(self, attempt: _Optional[_Union[ExecutionAttempt, _Mapping]] = ..., vertex: _Optional[_Union[_job_graph_pb2.JobVertex, _Mapping]] = ..., edges: _Optional[_Iterable[_Union[_job_graph_pb2.JobEdge, _Mapping]]] = ..., gates: _Optional[_Iterable[_Union[InputGate, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[ResultPartition, _Mapping]]] = ..., restore: _Optional[bytes] = ..., checkpointing: _Optional[_Union[Checkpointing, _Mapping]] = ...) -> None: ...
+    shuffle_inputs: _containers.RepeatedCompositeFieldContainer[ShuffleInput]
+    shuffle_outputs: _containers.RepeatedCompositeFieldContainer[ShuffleOutput]
+    def __init__(self, attempt: _Optional[_Union[ExecutionAttempt, _Mapping]] = ..., vertex: _Optional[_Union[_job_graph_pb2.JobVertex, _Mapping]] = ..., edges: _Optional[_Iterable[_Union[_job_graph_pb2.JobEdge, _Mapping]]] = ..., gates: _Optional[_Iterable[_Union[InputGate, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[ResultPartition, _Mapping]]] = ..., restore: _Optional[bytes] = ..., checkpointing: _Optional[_Union[Checkpointing, _Mapping]] = ..., shuffle_inputs: _Optional[_Iterable[_Union[ShuffleInput, _Mapping]]] = ..., shuffle_outputs: _Optional[_Iterable[_Union[ShuffleOutput, _Mapping]]] = ...) -> None: ...
 
 class JobInformation(_message.Message):
-    __slots__ = ("job_id", "name", "configuration", "environment", "cached_files", "batch", "blobs")
+    __slots__ = ("job_id", "name", "configuration", "environment", "cached_files", "batch", "blobs", "is_staged")
     class ConfigurationEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -166,6 +216,7 @@ class JobInformation(_message.Message):
     CACHED_FILES_FIELD_NUMBER: _ClassVar[int]
     BATCH_FIELD_NUMBER: _ClassVar[int]
     BLOBS_FIELD_NUMBER: _ClassVar[int]
+    IS_STAGED_FIELD_NUMBER: _ClassVar[int]
     job_id: str
     name: str
     configuration: _containers.ScalarMap[str, str]
@@ -173,7 +224,8 @@ class JobInformation(_message.Message):
     cached_files: _containers.RepeatedCompositeFieldContainer[_job_graph_pb2.CachedFile]
     batch: bool
     blobs: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, job_id: _Optional[str] = ..., name: _Optional[str] = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[_job_graph_pb2.Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[_job_graph_pb2.CachedFile, _Mapping]]] = ..., batch: bool = ..., blobs: _Optional[_Iterable[str]] = ...) -> None: ...
+    is_staged: bool
+    def __init__(self, job_id: _Optional[str] = ..., name: _Optional[str] = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[_job_graph_pb2.Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[_job_graph_pb2.CachedFile, _Mapping]]] = ..., batch: bool = ..., blobs: _Optional[_Iterable[str]] = ..., is_staged: bool = ...) -> None: ...
 
 class Failure(_message.Message):
     __slots__ = ("error_class", "message", "traceback", "task", "location", "detail", "hint", "suppresses_restarts", "persists", "peer")
@@ -258,16 +310,18 @@ class IoMetrics(_message.Message):
     def __init__(self, records_in: _Optional[int] = ..., records_out: _Optional[int] = ..., bytes_in: _Optional[int] = ..., bytes_out: _Optional[int] = ..., busy_ms: _Optional[int] = ..., idle_ms: _Optional[int] = ..., back_pressured_ms: _Optional[int] = ..., input_watermark: _Optional[int] = ..., input_watermarks: _Optional[_Iterable[int]] = ..., output_watermark: _Optional[int] = ..., output_idle: bool = ..., awaits_event_time: bool = ...) -> None: ...
 
 class TaskState(_message.Message):
-    __slots__ = ("attempt", "state", "failure", "metrics")
+    __slots__ = ("attempt", "state", "failure", "metrics", "results")
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     METRICS_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
     attempt: ExecutionAttempt
     state: ExecutionState
     failure: Failure
     metrics: IoMetrics
-    def __init__(self, attempt: _Optional[_Union[ExecutionAttempt, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., metrics: _Optional[_Union[IoMetrics, _Mapping]] = ...) -> None: ...
+    results: _containers.RepeatedCompositeFieldContainer[ShuffleResult]
+    def __init__(self, attempt: _Optional[_Union[ExecutionAttempt, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., metrics: _Optional[_Union[IoMetrics, _Mapping]] = ..., results: _Optional[_Iterable[_Union[ShuffleResult, _Mapping]]] = ...) -> None: ...
 
 class TaskMetrics(_message.Message):
     __slots__ = ("attempt_id", "io", "values", "blocked")

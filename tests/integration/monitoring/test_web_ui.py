@@ -21,6 +21,7 @@ from selenium.webdriver import ActionChains, Keys
 
 from flowyarn.client.connect import connect
 from flowyarn.common.configuration import Configuration
+from flowyarn.datastream import RuntimeExecutionMode
 from flowyarn.system.clock import SystemClock
 from flowyarn.table import StreamTableEnvironment
 from flowyarn_engine.checkpoint import messages as msg
@@ -290,6 +291,16 @@ def test_exceptions_tab_shows_user_traceback(browser: Browser, site: Site, faile
     assert "raise ValueError" in trace
     assert "ValueError: <b>7</b> is not a price" in trace
     browser.find("h2", "ValueError")
+
+
+def test_batch_job_page_shows_stages(browser: Browser, site: Site) -> None:
+    env = site.cluster.environment(5).set_runtime_mode(RuntimeExecutionMode.BATCH)
+    env.from_sequence(0, 99).key_by(lambda number: number % 7).reduce(max).name("largest").print()
+    client = env.execute_async()
+    client.get_job_execution_result().result(DEADLINE_S)
+    browser.open(f"{site.url}/#/jobs/{client.get_job_id()}")
+    row = browser.find('[aria-label="Stages"] tr', "largest")
+    assert re.search(r"5 of 5\s+0\s+0\s+[1-9][\d.]* Ki?B\s+0 B", row.text), row.text
 
 
 def test_job_is_canceled_after_confirmation(browser: Browser, site: Site) -> None:

@@ -284,6 +284,7 @@ class _Attempt:
                 shared=True,
                 savepoints=f"{self._specification.base_url}/savepoints",
                 dead_letters=f"{self._specification.base_url}/{DEAD_LETTERS}",
+                shuffle=(await self._files).url,
             ),
             persistence=persistence,
             driver=driver,

@@ -47,6 +47,10 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
             logger.info("host no longer excluded job=%s host=%s reason=%s", job_id, host, reason)
         case dispatching.Accept() if command.recovered is None:
             logger.info("job accepted job=%s name=%r", command.graph.job_id, command.graph.name)
+            if reason := command.graph.pipelined_reason:
+                logger.info("job is pipelined job=%s reason=%s", command.graph.job_id, reason)
+        case jm.TasksFailed():
+            _log_cause("tasks failed", command.job_id, command.record)
         case jm.StatusChanged():
             logger.info("job is %s job=%s", command.status.name, command.job_id)
             if command.status is JobStatus.RESTARTING and (master := job(command.job_id)):

@@ -144,6 +144,15 @@ class CoordinatorsEnded(Struct, frozen=True):
     at_ms: int
 
 
+class ShuffleOpened(Struct, frozen=True):
+    """A job's shuffle directory was created, or `reason` is the failure."""
+
+    job_id: str
+    run: str
+    reason: pb.Failure | None
+    at_ms: int
+
+
 Event = (
     Begin
     | SubmitJob
@@ -160,6 +169,7 @@ Event = (
     | CoordinatorNotification
     | CoordinatorsEnded
     | StorageResult
+    | ShuffleOpened
     | working.WorkerAllocated
     | working.WorkerEnded
     | working.WorkersLimited
@@ -210,7 +220,7 @@ class ClientLost(Struct, frozen=True):
 
 
 class FirstDeployed(Struct, frozen=True):
-    """A job has received all of its slots for the first time, and its tasks are being deployed."""
+    """The first tasks of a job are being deployed."""
 
     job_id: str
 
@@ -238,6 +248,9 @@ Command = (
     | jobs.UseStorage
     | jobs.SavepointAnswered
     | jobs.Collected
+    | jobs.OpenShuffleDirectory
+    | jobs.RemoveShuffleFiles
+    | jobs.TasksFailed
     | HostExcluded
     | ExclusionEnded
 )

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
@@ -41,6 +42,7 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     RequestSavepoint,
     Send,
     Settings,
+    ShuffleOpened,
     StorageResult,
     SubmitJob,
     SuspendJob,
@@ -52,6 +54,7 @@ from flowyarn_engine.jobmanager.control.lost_task_managers import (
     CONNECTION_BROKE,
     Loss,
     RecentLosses,
+    is_preemption,
     is_same_process,
 )
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
@@ -70,6 +73,8 @@ from flowyarn_engine.jobmanager.jobmaster.job_master import (
 )
 from flowyarn_engine.jobmanager.jobmaster.restart_strategy import RestartStrategy
 from flowyarn_engine.jobmanager.jobmaster.slot_pool import ReleaseSlots, RenewSlots, RequestSlots
+from flowyarn_engine.jobmanager.jobmaster.stage_settings import StageSettings
+from flowyarn_engine.jobmanager.jobmaster.staged_job_master import STAGE_TIMER, StagedJobMaster
 from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageRejected
 from flowyarn_engine.jobmanager.resourcemanager import resource_manager as resources
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
@@ -101,6 +106,7 @@ __all__ = [
     "Received",
     "Send",
     "Settings",
+    "ShuffleOpened",
     "StorageResult",
     "SubmitJob",
     "SuspendJob",
@@ -124,6 +130,7 @@ class ControlPlane:
         strategies: Returns the restart strategy for a new job.
         checkpoints: Returns the checkpoint settings for a new job. None disables checkpointing.
         exclusions: Returns the settings for excluding bad hosts for a new job.
+        stages: Returns the settings for a new job that runs in stages.
     """
 
     def __init__(
@@ -133,6 +140,7 @@ class ControlPlane:
         strategies: Callable[[graph_pb.JobGraph], RestartStrategy],
         checkpoints: Callable[[graph_pb.JobGraph], JobCheckpointSettings | None] | None = None,
         exclusions: Callable[[graph_pb.JobGraph], ExclusionSettings] | None = None,
+        stages: Callable[[graph_pb.JobGraph], StageSettings] | None = None,
     ) -> None:
         self.epoch = epoch
         self.settings = settings
@@ -145,6 +153,7 @@ class ControlPlane:
         self._strategies = strategies
         self._checkpoints = checkpoints or (lambda graph: None)
         self._exclusions = exclusions or (lambda graph: ExclusionSettings())
+        self._stages = stages or (lambda graph: StageSettings())
         self._hosts = ResourceView(self.resources, self.workers, settings.heartbeat_timeout_ms)
         self._connection_of: dict[str, int] = {}
         self._resource_on: dict[int, str] = {}
@@ -221,12 +230,11 @@ class ControlPlane:
                     event.reason.location = self.settings.host
                 ended = jobs.CoordinatorsEnded(event.reason, event.at_ms)
                 self._to_job(event.job_id, ended)
-            case working.WorkerEnded() if event.worker_id in self._connection_of:
-                self._to_workers(event)
-                self._lost(event.worker_id, event.reason)
+            case ShuffleOpened():
+                opened = jobs.ShuffleDirectoryOpened(event.run, event.reason, event.at_ms)
+                self._to_job(event.job_id, opened)
             case working.WorkerEnded():
-                self._to_workers(event)
-                self._correct(self._losses.container_ended(event.worker_id, event.reason))
+                self._container_ended(event)
             case working.WorkerAllocated() | working.WorkersWait() | working.NodesCounted():
                 self._to_workers(event)
             case working.WorkersLimited():
@@ -254,7 +262,7 @@ class ControlPlane:
 
     def waiting_since_ms(self, job_id: str) -> int:
         """Return when a job began to wait for slots, or -1 if it is not waiting."""
-        return self._requested_ms[job_id] if self.resources.pending_slots(job_id) else -1
+        return self._requested_ms[job_id] if self.resources.is_waiting(job_id) else -1
 
     def waiting_reason(self, job_id: str) -> str:
         """Return a one-line reason why a job is waiting for slots, or "" if it is not waiting."""
@@ -375,6 +383,23 @@ class ControlPlane:
         self._out.append(Disconnect(connection, cause))
         self._to_resources(resources.TaskManagerGone(resource_id, reason))
         self._to_workers(working.WorkerLost(resource_id))
+        if loss.is_verdict:
+            self._report_exit(resource_id, cause)
+
+    def _container_ended(self, event: working.WorkerEnded) -> None:
+        self._to_workers(event)
+        if event.worker_id in self._connection_of:
+            self._lost(event.worker_id, event.reason)
+        else:
+            self._correct(self._losses.container_ended(event.worker_id, event.reason))
+        self._report_exit(event.worker_id, event.reason)
+
+    def _report_exit(self, resource_id: str, cause: str) -> None:
+        """Notify the jobs that run in stages, because a preemption does not count as a failure."""
+        ended = jobs.ContainerEnded(resource_id, is_preemption(cause), self._at_ms)
+        for master in self.dispatcher.jobs():
+            if master.graph.shuffle_directory:
+                self._to_job(master.job_id, ended)
 
     def _correct(self, loss: Loss | None) -> None:
         """Log and record the corrected cause of an earlier loss, if any."""
@@ -431,6 +456,8 @@ class ControlPlane:
             self._to_job(subject, jobs.DeploymentDue(event.at_ms))
         elif purpose == RESTART_TIMER:
             self._to_job(subject, jobs.RestartDue(event.at_ms))
+        elif purpose == STAGE_TIMER:
+            self._to_job(subject, jobs.StagesDue(event.at_ms))
         elif purpose == EXCLUSION_TIMER:
             self._to_job(subject, ExclusionDue(event.at_ms))
         elif purpose == CHECKPOINT_TIMER:
@@ -473,6 +500,7 @@ class ControlPlane:
             if master.has_run or not (pending := self.resources.pending_slots(job_id)):
                 continue
             needed = pending + self.resources.slots_of(job_id)
+            needed = 1 if master.graph.shuffle_directory else needed
             if master.waits_for_slots and needed > max(slots_max, self.resources.total_slots()):
                 reason = failure(
                     "NoResourceError",
@@ -535,11 +563,15 @@ class ControlPlane:
             case jobs.ToTaskManager():
                 self._send(command.resource_id, command.message, command.if_leader)
             case RequestSlots():
-                if not self.resources.pending_slots(command.job_id):
+                if not self.resources.is_waiting(command.job_id):
                     self._requested_ms[command.job_id] = at_ms
                 timeout_ms = self.slot_request_timeout_ms(command.job_id)
                 request = resources.SlotsRequested(
-                    command.job_id, command.allocation_ids, timeout_ms, command.preferred
+                    command.job_id,
+                    command.allocation_ids,
+                    timeout_ms,
+                    command.preferred,
+                    is_elastic=bool(self.dispatcher.master(command.job_id).graph.shuffle_directory),
                 )
                 self._to_resources(request)
             case RenewSlots():
@@ -589,7 +621,12 @@ class ControlPlane:
     def _begin_job(self, graph: graph_pb.JobGraph, recovered: jobs.Recovered | None) -> None:
         """Create a job's JobMaster and start it unless the job has already ended."""
         end = recovered and recovered.end
-        master = JobMaster(
+        create: Callable[..., JobMaster] = JobMaster
+        if graph.shuffle_directory and not end:
+            has_containers = self.workers is not None
+            settings = self._stages(graph)
+            create = partial(StagedJobMaster, settings=settings, has_containers=has_containers)
+        master = create(
             graph,
             self.epoch,
             self._strategies(graph),

@@ -20,6 +20,7 @@ TASK_MANAGER_LOST: Final = "TaskManagerLost"
 CONNECTION_BROKE: Final = "its connection to the JobManager broke, and it connected again"
 #: The number of losses that can still be corrected.
 _LOSSES_MAX: Final = 1_000
+_PREEMPTED: Final = "preempted|node is low on resources"
 
 
 class _Cause(Struct, frozen=True):
@@ -55,7 +56,7 @@ _CAUSES: Final = (
         "priorityClassName in the pod template",
     ),
     _Cause(
-        "preempted|node is low on resources",
+        _PREEMPTED,
         "YARN reassigned the container's resources to another application; to prevent this, use a "
         "queue whose guaranteed capacity covers the job (yarn.application.queue)",
     ),
@@ -174,6 +175,11 @@ class RecentLosses:
         if not is_same_process(loss.registration.info, info):
             return None
         return Loss(loss.registration, loss.master, CONNECTION_BROKE, loss.at_ms)
+
+
+def is_preemption(description: str) -> bool:
+    """Return whether YARN or Kubernetes has ended a container to reassign its resources."""
+    return re.search(_PREEMPTED, description) is not None
 
 
 def is_same_process(first: pb.TaskManagerInfo, second: pb.TaskManagerInfo) -> bool:

@@ -3,7 +3,8 @@
 A job in BATCH mode has no state to resume from, so it restarts from the beginning after a failure.
 Such a job takes a single checkpoint if it can be restarted, has a two-phase commit sink and has no
 collect sink. That checkpoint follows the end of the input and contains the sinks' committables, so
-results are committed exactly once even if a process fails during the commit.
+results are committed exactly once even if a process fails during the commit. A job that runs in
+stages takes that checkpoint whenever it has such a sink.
 """
 
 from __future__ import annotations
@@ -52,6 +53,8 @@ class DefaultStorage(Struct, frozen=True):
             other users could have created it, such as in /tmp.
         savepoints: The default savepoint directory, or "" if there is none.
         dead_letters: A durable directory for dead-letter records, or "" if the cluster has none.
+        shuffle: A shared directory that is deleted with the cluster, for shuffle files. If "", they
+            are stored next to the checkpoints.
     """
 
     directory: str
@@ -59,6 +62,7 @@ class DefaultStorage(Struct, frozen=True):
     check_owner: bool = False
     savepoints: str = ""
     dead_letters: str = ""
+    shuffle: str = ""
 
 
 def temporary_storage(configuration: Configuration, shared: bool) -> DefaultStorage:
@@ -165,7 +169,8 @@ def checkpoint_settings(
     if graph.batch:
         interval = None
         may_restart = persistent or get(options.RESTART_STRATEGY) not in (None, "none")
-        at_end = may_restart and bool(committing_sinks(graph)) and not has_collect_sink(graph)
+        is_useful = bool(graph.shuffle_directory) or (may_restart and not has_collect_sink(graph))
+        at_end = is_useful and bool(committing_sinks(graph))
     if graph.batch and not graph.savepoint_path and not at_end:
         return None
     failures_max = LAST_FAILURES_MAX if at_end else job.get(options.CHECKPOINT_FAILURES)

@@ -355,7 +355,7 @@ class ExecutionGraph:
     def reshape(self, shape: Mapping[str, int], at_ms: int) -> None:
         """Change the parallelism of vertices, as specified by vertex ID in `shape`.
 
-        Call this directly after `reset` has created new attempts for all subtasks.
+        Call this only while all subtasks of these vertices have new attempts.
         """
         for vertex_id, parallelism in shape.items():
             vertex = self.vertices[vertex_id]
@@ -374,13 +374,14 @@ class ExecutionGraph:
                 self._by_attempt[execution.attempt.id] = subtask
 
     def mark_terminated(self, finished: bool, at_ms: int) -> None:
-        """Mark all tasks as terminated, for a job that ended under a previous JobManager."""
+        """Mark all undeployed tasks as terminated, because an earlier run has done their work."""
         states = [ExecutionState.CANCELED]
         if finished:
             states = [ExecutionState.SCHEDULED, ExecutionState.DEPLOYING, ExecutionState.FINISHED]
         for subtask in self.subtasks():
             for state in states:
-                subtask.current.enter(state, at_ms)
+                if state is not subtask.current.state:
+                    subtask.current.enter(state, at_ms)
 
     def record_metrics(self, metrics: pb.TaskMetrics) -> None:
         """Store a task's metrics, unless they belong to an outdated or unknown attempt.

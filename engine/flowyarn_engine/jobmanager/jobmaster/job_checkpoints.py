@@ -123,6 +123,7 @@ class JobCheckpoints:
         }
         self._committing = committing_sinks(executions.graph)
         self._collects = has_collect_sink(executions.graph)
+        self._is_staged = bool(executions.graph.shuffle_directory)
 
     @property
     def was_opened(self) -> bool:
@@ -221,7 +222,7 @@ class JobCheckpoints:
 
     def started(self, at_ms: int) -> list[Outcome]:
         """Start checkpointing, now that all tasks are running."""
-        if not self.settings.enabled:
+        if not self.settings.enabled or self._is_staged:
             return []
         subtasks = list(self._executions.subtasks())
         tasks = {
@@ -234,6 +235,11 @@ class JobCheckpoints:
             tasks, attempt_ids, self._coordinators, at_ms, parallelism, self.restored_id
         )
         return [*self.handle(started), *self._when_all_ended(at_ms)]
+
+    def stages_finished(self, at_ms: int) -> list[Outcome]:
+        """Take the checkpoint of a job that runs in stages, in which no task takes part."""
+        started = msg.Started({}, (), self._coordinators, at_ms)
+        return [*self.handle(started), *self.handle(msg.InputEnded(at_ms))]
 
     @property
     def restored_id(self) -> int:
@@ -456,7 +462,9 @@ class JobCheckpoints:
         )
         for vertex in self._executions.vertices.values():
             snapshots: list[TaskSnapshot] = [
-                command.snapshots[subtask.current.attempt.id].snapshot
+                TaskSnapshot()
+                if self._is_staged
+                else command.snapshots[subtask.current.attempt.id].snapshot
                 for subtask in vertex.subtasks
             ]
             for descriptor in vertex.job_vertex.operators:

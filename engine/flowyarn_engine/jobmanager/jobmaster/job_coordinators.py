@@ -41,12 +41,13 @@ class JobCoordinators:
         unfinished: Whether the final commits of a terminating job were not completed, because the
             process or the checkpoint storage failed or timed out. Uncommitted results then exist
             only in the last checkpoint.
+        is_starting: Whether the process was started and has not reported that it is ready.
         outlive: Whether the coordinators can keep running while a failover region restarts.
     """
 
     def __init__(self, executions: ExecutionGraph) -> None:
         self.alive = self.draining = self.cancelled = self.outlive = False
-        self.keeps_checkpoints = self.unfinished = False
+        self.keeps_checkpoints = self.unfinished = self.is_starting = False
         self._job_id = executions.graph.job_id
         self._executions = executions
 
@@ -55,9 +56,13 @@ class JobCoordinators:
         self.draining = False
         if not message.coordinators:
             return []
-        self.alive, self.outlive = True, False
+        self.alive, self.is_starting, self.outlive = True, True, False
         message.run = self._executions.run
         return [StartCoordinators(self._job_id, message)]
+
+    def ready(self, outlive: bool) -> None:
+        """Record that all coordinators have started."""
+        self.is_starting, self.outlive = False, outlive
 
     def drain(self) -> list[JobCommand]:
         """Ask the coordinator process to complete its work and exit, after all tasks finished."""

@@ -19,6 +19,8 @@ example, a coordinator does not support this (`_region_to_restart`).
 A job with checkpoints loads its state from the checkpoint storage at every start and restart. It
 then starts its coordinators and deploys tasks only after they are ready (job_checkpoints.py). A job
 without a checkpoint interval does the same once a checkpoint or savepoint has been requested.
+
+staged_job_master.py extends this state machine for batch jobs that run in stages.
 """
 
 from __future__ import annotations
@@ -204,11 +206,14 @@ class JobMaster:
 
     def _bind_executions(self, executions: ExecutionGraph) -> None:
         self.executions = executions
-        self._slots = JobSlots(executions, self._epoch, self.checkpoints)
+        self._slots = self._create_slots(executions)
         self.hosts = JobHosts(executions, self._slots, self.checkpoints, self._host_policy)
         self._operator_events = OperatorEvents(executions)
         self._coordinators = JobCoordinators(executions)
         self._last_commits = LastCommits(self.job_id, self.checkpoints, self._coordinators)
+
+    def _create_slots(self, executions: ExecutionGraph) -> JobSlots:
+        return JobSlots(executions, self._epoch, self.checkpoints)
 
     def release_executions(self) -> None:
         """Release the execution graph of a terminated job after its task results are archived."""
@@ -270,6 +275,9 @@ class JobMaster:
             case RestartDue():
                 self._restart_due = True
                 self._settle(event.at_ms)
+        return self._take_commands()
+
+    def _take_commands(self) -> list[JobCommand]:
         commands, self._commands = self._commands, []
         return commands
 
@@ -284,6 +292,7 @@ class JobMaster:
             cached_files=graph.cached_files,
             batch=graph.batch,
             blobs=graph.blobs,
+            is_staged=bool(graph.shuffle_directory),
         )
 
     # ----------------------------------------------------------------------- start and termination
@@ -378,6 +387,9 @@ class JobMaster:
             self._ready = True
             if self.checkpoints is not None:
                 self.checkpoints.begin_without_state(at_ms)
+        self._schedule_tasks(at_ms, region)
+
+    def _schedule_tasks(self, at_ms: int, region: list[ExecutionVertex] | None) -> None:
         for subtask in self.executions.subtasks() if region is None else region:
             subtask.current.enter(ExecutionState.SCHEDULED, at_ms)
         self._commands += self._slots.require(region)
@@ -480,6 +492,8 @@ class JobMaster:
         if not self.waits_for_slots:
             return  # a restart begins a new timeout
         record = record_of(event.reason, event.at_ms, None)
+        if reason := self.graph.pipelined_reason:
+            record.failure.detail += f"; the job needs all its slots at once, because {reason}"
         if self.graph.batch or not self.has_run or self._rescaling.former is not None:
             self._fail(record)  # rolls back a rescaling
             return
@@ -525,6 +539,8 @@ class JobMaster:
             if self.checkpoints and self.executions.all_in(ExecutionState.RUNNING):
                 self._respond_to_rescaling()
                 self._checkpoint(self.checkpoints.started(event.at_ms), event.at_ms)
+        elif report.state is ExecutionState.FINISHED:
+            self._slots.finished(subtask, event.state, event.at_ms)
         elif report.state in (ExecutionState.FAILED, ExecutionState.CANCELED):
             self._commands += self._operator_events.notify_failed(subtask)
         if report.state is ExecutionState.FAILED:
@@ -662,7 +678,7 @@ class JobMaster:
 
     def _on_coordinator_notification(self, event: CoordinatorNotification) -> None:
         if event.message.HasField("coordinators_ready"):
-            self._coordinators.outlive = event.message.coordinators_ready.outlive
+            self._coordinators.ready(event.message.coordinators_ready.outlive)
         if self.checkpoints is None:
             return
         if event.message.HasField("coordinators_ready"):

@@ -162,6 +162,28 @@ class RestartDue(Struct, frozen=True):
     at_ms: int
 
 
+class StagesDue(Struct, frozen=True):
+    """The timer of a job that runs in stages fired."""
+
+    at_ms: int
+
+
+class ContainerEnded(Struct, frozen=True):
+    """YARN or Kubernetes has reported the exit of a TaskManager's container."""
+
+    resource_id: str
+    is_preempted: bool
+    at_ms: int
+
+
+class ShuffleDirectoryOpened(Struct, frozen=True):
+    """The response to `OpenShuffleDirectory`. `reason` is the failure, or None after a success."""
+
+    run: str
+    reason: pb.Failure | None
+    at_ms: int
+
+
 JobEvent = (
     Start
     | Cancel
@@ -181,6 +203,9 @@ JobEvent = (
     | DeploymentDue
     | RestartDue
     | ExclusionDue
+    | StagesDue
+    | ContainerEnded
+    | ShuffleDirectoryOpened
 )
 
 # ----------------------------------------------------------------------------------- commands
@@ -279,6 +304,29 @@ class Collected(Struct, frozen=True):
     event: pb.OperatorEvent
 
 
+class OpenShuffleDirectory(Struct, frozen=True):
+    """Create the job's shuffle directory for a run, without the files of earlier runs."""
+
+    job_id: str
+    directory: str
+    run: str
+
+
+class RemoveShuffleFiles(Struct, frozen=True):
+    """Delete a directory with shuffle files. `is_last` means that the job has ended."""
+
+    job_id: str
+    directory: str
+    is_last: bool = False
+
+
+class TasksFailed(Struct, frozen=True):
+    """Some tasks of a job that runs in stages have failed, and the other tasks continue."""
+
+    job_id: str
+    record: FailureRecord
+
+
 JobCommand = (
     RequestSlots
     | RenewSlots
@@ -295,6 +343,9 @@ JobCommand = (
     | UseStorage
     | SavepointAnswered
     | Collected
+    | OpenShuffleDirectory
+    | RemoveShuffleFiles
+    | TasksFailed
     | StartTimer
     | StopTimer
 )

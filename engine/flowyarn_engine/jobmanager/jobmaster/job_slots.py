@@ -77,6 +77,9 @@ class JobSlots:
         """Return whether the slot belongs to this job."""
         return self._pool.owns(allocation_id)
 
+    def finished(self, subtask: ExecutionVertex, state: pb.TaskState, at_ms: int) -> None:
+        """Handle a finished subtask. A pipelined job keeps its slots until it ends."""
+
     def lost(self, allocation_id: str, reason: pb.Failure, at_ms: int) -> list[ExecutionVertex]:
         """Remove a lost slot and return the subtasks that fail as a result.
 

@@ -57,7 +57,7 @@ def required_slots(
 
 
 class TaskDeploymentDescriptorFactory:
-    """Builds task deployment descriptors.
+    """Builds task deployment descriptors with the pipelined edges of a job.
 
     Args:
         graph: The job's execution graph. The descriptors connect its current attempts.
@@ -65,7 +65,7 @@ class TaskDeploymentDescriptorFactory:
 
     def __init__(self, graph: ExecutionGraph) -> None:
         self._executions = graph
-        edges = graph.graph.edges
+        edges = [edge for edge in graph.graph.edges if not edge.blocking]
         self._in: dict[str, list[graph_pb.JobEdge]] = {vertex: [] for vertex in graph.vertices}
         self._out: dict[str, list[graph_pb.JobEdge]] = {vertex: [] for vertex in graph.vertices}
         for edge in edges:

@@ -7,6 +7,7 @@ milliseconds. A time or duration of -1 means that the event has not happened yet
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable
 
 from msgspec import Struct
@@ -34,6 +35,7 @@ from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.jobmanager.jobmaster.metric_history import Point
 from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING
+from flowyarn_engine.jobmanager.jobmaster.staged_job_master import StagedJobMaster
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 
@@ -115,6 +117,26 @@ class VertexView(Struct, frozen=True):
     complete: bool
     subtasks: tuple[SubtaskView, ...]
     operators: tuple[tuple[str, str], ...]
+
+
+class StageView(Struct, frozen=True):
+    """A stage of a batch job.
+
+    Attributes:
+        parallelism: The number of tasks, or None until it is derived from the stage's input.
+        finished, running: The numbers of tasks.
+        retries: The number of times that a task of the stage was repeated.
+        bytes_in, bytes_out: The size of the shuffled records before compression. Only finished
+            producers count.
+    """
+
+    vertex_ids: tuple[str, ...]
+    parallelism: int | None
+    finished: int
+    running: int
+    retries: int
+    bytes_in: int
+    bytes_out: int
 
 
 class FailureView(Struct, frozen=True):
@@ -229,6 +251,8 @@ class JobView(JobSummary, frozen=True):
         plan_json: The "plan" field of the REST response.
         trend: The metric samples of the last hour, oldest first.
         exclusions: The hosts that the job avoids.
+        stages: The stages, producers before consumers. A pipelined job has none.
+        pipelined_reason: The reason why a batch job cannot run in stages, or "".
     """
 
     batch: bool
@@ -241,6 +265,8 @@ class JobView(JobSummary, frozen=True):
     cancel_on_client_exit: bool
     trend: tuple[Point, ...]
     exclusions: tuple[Exclusion, ...] = ()
+    stages: tuple[StageView, ...] = ()
+    pipelined_reason: str = ""
 
 
 class TaskManagerView(Struct, frozen=True):
@@ -413,6 +439,24 @@ def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
         cancel_on_client_exit=graph.cancel_on_client_exit,
         trend=tuple(master.trend.points),
         exclusions=master.hosts.exclusions,
+        stages=_stages(master) if isinstance(master, StagedJobMaster) else (),
+        pipelined_reason=graph.pipelined_reason,
+    )
+
+
+def _stages(master: StagedJobMaster) -> tuple[StageView, ...]:
+    running = Counter(task.stage for task in master.running_tasks)
+    return tuple(
+        StageView(
+            state.stage.vertex_ids,
+            state.parallelism,
+            state.finished,
+            running[number],
+            state.retries,
+            state.bytes_in,
+            state.bytes_out,
+        )
+        for number, state in enumerate(master.stages)
     )
 
 

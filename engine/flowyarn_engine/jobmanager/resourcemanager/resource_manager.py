@@ -1,9 +1,11 @@
 """Tracking of registered TaskManagers and allocation of their slots to jobs.
 
 A job's requests are fulfilled all at once or not at all, because two jobs that each hold half of
-their slots would deadlock. A released slot becomes free only when its TaskManager reports that the
-process has exited. If a framework such as YARN provides the TaskManagers, workers.py starts and
-stops them based on `missing_slots` and on which TaskManagers are idle.
+their slots would deadlock. Only a batch job that runs in stages gets its slots one by one.
+
+A released slot becomes free only when its TaskManager reports that the process has exited. If a
+framework such as YARN provides the TaskManagers, workers.py starts and stops them based on
+`missing_slots` and on which TaskManagers are idle.
 """
 
 from __future__ import annotations
@@ -42,12 +44,15 @@ class SlotsRequested(Struct, frozen=True):
 
     Attributes:
         preferred: The TaskManager to use if it has a free slot, by allocation ID.
+        is_elastic: Whether the job can use any number of the slots. The timeout then applies only
+            while the job has none.
     """
 
     job_id: str
     allocation_ids: tuple[str, ...]
     timeout_ms: int
     preferred: dict[str, str] = {}
+    is_elastic: bool = False
 
 
 class SlotsExpected(Struct, frozen=True):
@@ -264,6 +269,8 @@ class ResourceManager:
         self._pending: dict[str, list[str]] = {}
         #: Job id -> the preferred TaskManagers of its pending requests.
         self._preferred: dict[str, dict[str, str]] = {}
+        #: The jobs whose pending requests are elastic.
+        self._elastic: set[str] = set()
         #: Job id -> the number of slots that the job will ask for.
         self._expected: dict[str, int] = {}
         self._avoided: dict[str, HostsAvoided] = {}
@@ -285,6 +292,8 @@ class ResourceManager:
                 self._expected.pop(event.job_id, None)
                 self._pending.setdefault(event.job_id, []).extend(event.allocation_ids)
                 self._preferred.setdefault(event.job_id, {}).update(event.preferred)
+                if event.is_elastic:
+                    self._elastic.add(event.job_id)
                 key = (SLOT_REQUEST_TIMER, event.job_id)
                 commands = [StartTimer(key, event.timeout_ms)]
             case SlotsRenewed():
@@ -348,11 +357,15 @@ class ResourceManager:
         """Return the number of slots that a job has requested but that are not allocated yet."""
         return len(self._pending.get(job_id, ()))
 
+    def is_waiting(self, job_id: str) -> bool:
+        """Return whether a job cannot run until pending requests are fulfilled."""
+        return job_id in self._pending and not (job_id in self._elastic and self.slots_of(job_id))
+
     def waiting_reason(self, job_id: str) -> str:
-        """Describe a job's pending slot requests in one line, or return "" if there are none."""
-        pending = self._pending.get(job_id)
-        if not pending:
+        """Describe the slot requests that a job is waiting for in one line, or return ""."""
+        if not self.is_waiting(job_id):
             return ""
+        pending = self._pending[job_id]
         managers = _counted(len(self.task_managers), "TaskManager")
         return (
             f"asked for {_counted(len(pending), 'slot')}, {self.free_slots()} free "
@@ -420,6 +433,7 @@ class ResourceManager:
 
     def _no_longer_pending(self, job_id: str) -> StopTimer:
         del self._pending[job_id], self._preferred[job_id]
+        self._elastic.discard(job_id)
         return StopTimer((SLOT_REQUEST_TIMER, job_id))
 
     def _allocated(self, event: SlotAllocated) -> list[ResourceCommand]:
@@ -454,28 +468,42 @@ class ResourceManager:
     def _serve(self) -> list[ResourceCommand]:
         """Allocate free slots to waiting jobs, in request order.
 
-        A job receives either all of its requested slots or none.
+        A job receives either all of its requested slots or none, unless they are elastic.
         """
         commands: list[ResourceCommand] = []
         free = self.free_slots() if self._pending else 0
         for job_id, pending in list(self._pending.items()):
-            if len(pending) > free:
+            if job_id in self._elastic:
+                count = min(len(pending), free and self._usable_slots(job_id))
+            else:
+                count = len(pending) if len(pending) <= free else 0
+            if not count:
                 continue
-            free -= len(pending)
-            for allocation_id, manager in self._places(job_id):
+            free -= count
+            for allocation_id, manager in self._places(job_id, pending[:count]):
                 if not manager.allocations:
                     commands.append(TaskManagerUsed(manager.info.resource_id))
                 manager.allocations[allocation_id] = Allocation(job_id)
                 commands.append(Allocate(manager.info.resource_id, allocation_id, job_id))
-            commands.append(self._no_longer_pending(job_id))
+            del pending[:count]
+            if not pending:
+                commands.append(self._no_longer_pending(job_id))
         missing = self.missing_slots()
         if missing != self._reported_missing_slots:
             self._reported_missing_slots = missing
             commands.append(TaskManagersRequired(missing))
         return commands
 
-    def _places(self, job_id: str) -> Iterator[tuple[str, RegisteredTaskManager]]:
-        """Yield each pending request with its TaskManager. The caller allocates each slot at once.
+    def _usable_slots(self, job_id: str) -> int:
+        """Return the free slots for an elastic job. Avoided hosts are only a last resort."""
+        avoided = self._avoided[job_id].hosts if job_id in self._avoided else frozenset()
+        free = self.free_slots(avoided)
+        return free if free or self.slots_of(job_id, avoided) else self.free_slots()
+
+    def _places(
+        self, job_id: str, allocation_ids: Iterable[str]
+    ) -> Iterator[tuple[str, RegisteredTaskManager]]:
+        """Yield each request with its TaskManager. The caller allocates each slot at once.
 
         Requests with a preferred TaskManager are placed first. For the others, each TaskManager is
         filled before the next, because colocated slots exchange records more cheaply. Hosts that
@@ -484,7 +512,7 @@ class ResourceManager:
         avoided = self._avoided[job_id].hosts if job_id in self._avoided else frozenset()
         suspect = {host for job in self._avoided.values() for host in job.hosts}
         others = []
-        for allocation_id in self._pending[job_id]:
+        for allocation_id in allocation_ids:
             manager = self.task_managers.get(self._preferred[job_id].get(allocation_id, ""))
             if manager is not None and manager.free and manager.info.host not in avoided:
                 yield allocation_id, manager
@@ -500,14 +528,16 @@ class ResourceManager:
     def _timed_out(
         self, job_id: str, timeout_ms: int, shortage_reason: str
     ) -> list[ResourceCommand]:
-        pending = self._pending.get(job_id)
-        if not pending:
+        if not self.is_waiting(job_id):
             return []
         waited = f"waited {timeout_ms / 1000:g} s (slot.request.timeout)"
         start_more = "start more TaskManagers (flow cluster taskmanager start), or "
         shortage_reason, _, hint = shortage_reason.partition(REMEDY_SEPARATOR)
         if LAST_START_FAILED in shortage_reason:
             hint = hint or "check the log of the TaskManager that failed to start"
+        elif job_id in self._elastic:
+            hint = f"the job needs only one slot; {'' if shortage_reason else start_more}"
+            hint += "raise slot.request.timeout to wait longer"
         else:
             hint = (
                 f"lower the parallelism, {'' if shortage_reason else start_more}"

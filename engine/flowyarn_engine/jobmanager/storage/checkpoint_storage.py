@@ -187,7 +187,7 @@ class JobStorage:
                 return
 
     def _reject(self, action: OpenStorage, error: FlowyarnError) -> None:
-        self._respond(StorageRejected(action.run, _failure_of(error)))
+        self._respond(StorageRejected(action.run, failure_of(error)))
 
     def _begin(self, action: OpenStorage) -> StorageOpened:
         settings = self._settings
@@ -254,7 +254,7 @@ class JobStorage:
             if action.savepoint and action.savepoint.directory:
                 _savepoint_directory(action.savepoint.directory).make(self._settings.mode)
         except FlowyarnError as error:
-            cause = _failure_of(error)
+            cause = failure_of(error)
             self._respond(
                 Declined(action.checkpoint_id, _reason(cause), self._now_ms(), cause=cause)
             )
@@ -269,7 +269,7 @@ class JobStorage:
             self._opened.publish(checkpoint_id, metadata.write(action.metadata))
             complete = True
         except FlowyarnError as error:
-            cause = _failure_of(error)
+            cause = failure_of(error)
             complete = self._settled(checkpoint_id)
         if complete:
             self._respond(Published(checkpoint_id, self._now_ms()))
@@ -370,7 +370,8 @@ def _reason(cause: pb.Failure) -> str:
     )
 
 
-def _failure_of(error: FlowyarnError) -> pb.Failure:
+def failure_of(error: FlowyarnError) -> pb.Failure:
+    """Return the failure for a storage error, with the directory if a disk or a quota is full."""
     cause = failure(
         type(error).__name__, error.message, detail=error.detail or "", hint=error.hint or ""
     )

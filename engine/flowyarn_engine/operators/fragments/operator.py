@@ -1,7 +1,7 @@
 """The fragment operator, which connects a task to a DuckDB query.
 
-All exchanges are pipelined, so backpressure on one input can stall the producer of another input.
-The operator therefore backpressures an input only in two cases:
+With pipelined exchanges, backpressure on one input can stall the producer of another input. The
+operator therefore backpressures an input only in two cases:
 
 - DuckDB has work. That work ends, or waits only for downstream operators.
 - DuckDB waits for another input, and `_may_hold_back` proves that the other input still arrives.
@@ -114,12 +114,16 @@ class FragmentOperator(Operator[FragmentSpec]):
     def _may_hold_back(self, index: int, awaited: int) -> bool:
         """Return whether input `awaited` is certain to arrive while `index` is backpressured.
 
-        The operators upstream of `index` must feed nothing else. Parallel subtasks share their
-        producers, so they must also agree on which of two inputs has priority. The later input has,
-        because the build side of a join is on the right.
+        Shuffle files can always wait. Otherwise, the operators upstream of `index` must feed
+        nothing else. Parallel subtasks that share their producers must also agree on which of two
+        inputs has priority. The later input has, because the build side of a join is on the right.
         """
+        task = self.context.task
+        if index in task.stored_inputs:
+            return True
+        shares_producers = task.parallelism > 1 and not task.is_staged
         return index in self.context.blob.exclusive_inputs and (
-            awaited > index or self.context.task.parallelism == 1
+            awaited > index or not shares_producers
         )
 
     def close(self) -> None:

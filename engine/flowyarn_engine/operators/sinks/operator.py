@@ -4,7 +4,8 @@
   snapshots is part of a completed checkpoint. The sink's coordinator then commits them
   (`coordination.sink`).
 * A bounded stream without checkpointing can commit safely only after all subtasks have processed
-  all input. The operator sends its committables to the coordinator when its input ends.
+  all input. The operator sends its committables to the coordinator when its input ends. So does
+  the sink of a batch job that runs in stages, whose only checkpoint follows the end of all tasks.
 * An unbounded stream without checkpointing has no safe commit point, so the operator itself commits
   *immediately*. It commits on the writer's request, every `sink.commit-interval`, and when the task
   ends, even through cancellation or the failure of another operator.
@@ -104,7 +105,7 @@ class _WriterContext(RenamedAttributes):
         self.commit_requested = False
         task = context.task
         self.bounded = context.blob.bounded
-        self.checkpointed = task.checkpointed
+        self.checkpointed = task.checkpointed or task.is_staged
         self.auto_commit = not (self.bounded or self.checkpointed)
         self.job_id = task.job_id
         self.sink_id = sink_id(task.job_id, context.operator_id)

@@ -78,6 +78,7 @@ function head(job, tools) {
       job.restarts ? ["Restarts", h("a", { href: `#/jobs/${job.jid}/checkpoints` }, count(job.restarts))] : null,
       job.logs ? ["Logs", job.logs.url ? h("a", { href: job.logs.url, title: job.logs.command }, "in YARN") : h("code", null, job.logs.command)] : null]),
     job.waiting ? h("p", { class: "notice wait" }, "Waiting for slots since ", timestamp(job["waiting-since"]), withCode(`: ${job.waiting}`)) : null,
+    job["pipelined-reason"] ? h("p", { class: "notice wait" }, `The job needs all its slots at once, because ${job["pipelined-reason"]}.`) : null,
     job.diagnosis.map((finding) => h("p", { class: "notice wait", key: finding.sentence }, withCode(`${finding.sentence}. `),
       h("span", { class: "quiet" }, withCode(`Hint: ${finding.advice}.`)))),
     statusNotice(job));
@@ -182,9 +183,21 @@ function vertices(data, vertexId, redraw) {
     data.vertex ? subtasks(job, data.vertex, data.watermarks, data.work) : null,
     trends(data, vertexId, redraw),
     data.vertex && data.metrics.length ? metrics(data.vertex, data.metrics) : null,
+    job.stages?.length ? stages(job, verticesById) : null,
     h("section", { class: "card", key: "vertices" }, h("h2", null, "Vertices"),
       table("Vertices", columns, [...verticesById.values()].map((vertex) => vertexRow(job, vertex, flows.get(vertex.id), vertex.id === vertexId)))),
   ];
+}
+
+/** Render the stages of a batch job that exchanges data through files. */
+function stages(job, verticesById) {
+  const columns = [["Stage", "num"], ["Vertices"], ["Tasks done", "num"], ["Running", "num"], ["Retries", "num"], ["Shuffle in", "num"], ["Shuffle out", "num"]];
+  const number = (value) => h("td", { class: "num" }, value);
+  const link = (id) => h("div", { key: id }, h("a", { href: `#/jobs/${job.jid}/vertex/${id}`, title: verticesById.get(id).name }, truncate(verticesById.get(id).name)));
+  return h("section", { class: "card", key: "stages" }, h("h2", null, "Stages"),
+    table("Stages", columns, job.stages.map((stage, index) => h("tr", { key: index },
+      number(index + 1), h("td", { class: "name" }, stage.vertices.map(link)), number(`${stage.finished} of ${stage.parallelism ?? "?"}`),
+      number(count(stage.running)), number(count(stage.retries)), number(bytes(stage["read-bytes"])), number(bytes(stage["write-bytes"]))))));
 }
 
 function settings({ config, options }) {

@@ -12,6 +12,9 @@ A batch that stays on one thread is also still in the CPU cache when the next ta
 A task stays on one thread from `open` to `close`. A thread-bound object, such as a sqlite3
 connection, can be created in `open` and used in `map`. Some operators use an additional thread, for
 example for `SourceFunction.run`.
+
+A batch job that runs in stages deploys its next subtasks to a slot when the previous ones have
+finished. The process and its threads are reused, which saves importing the job's libraries again.
 """
 
 from __future__ import annotations
@@ -123,6 +126,9 @@ class Slot:
         for deployment in message.tasks:
             part = pipelines.setdefault(deployment.vertex.pipeline, pb.DeployTasks())
             part.tasks.append(deployment)
+        if self._factory.job.is_staged and self._by_pipeline:
+            self._by_pipeline = dict(zip(pipelines, self._loops, strict=False))
+            self._mailbox.post(_free_finished_tasks)
         for pipeline in pipelines:
             if pipeline not in self._by_pipeline:
                 self._by_pipeline[pipeline] = (
@@ -194,3 +200,8 @@ class Slot:
             logger.warning("A task thread of the slot failed", exc_info=error)
             self._send(pb.FromSlot(failed=pb.SlotFailed(reason=failure_of(error))))
             self.stop()  # the job restarts when the slot has ended
+
+
+def _free_finished_tasks() -> None:
+    """Collect the operators of earlier tasks, which have reference cycles and may hold a model."""
+    gc.collect()

@@ -21,11 +21,15 @@ from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.graph.job_graph_pb2 import JobEdge, OperatorDescriptor
 from flowyarn_engine.graph.rehearsal import REHEARSED
+from flowyarn_engine.network.channels import StoredChannel
+from flowyarn_engine.network.connect import partitioner_spec
 from flowyarn_engine.network.elements import InputGate, ResultPartition
 from flowyarn_engine.network.result_partition import NO_TIMEOUT
 from flowyarn_engine.operators.chain import Chain, PartitionBinding
 from flowyarn_engine.operators.operator import OperatorContext, TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.shuffle.reader import ShuffleReader
+from flowyarn_engine.taskmanager.shuffle.writer import create_writer
 from flowyarn_engine.taskmanager.task.batch_size import BatchSize
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox, TaskOperatorContext
@@ -47,8 +51,10 @@ class Channels(Protocol):
         """Register the addresses of other slots that subtasks read from. Thread-safe."""
         ...
 
-    def input_gate(self, deployment: pb.TaskDeployment) -> InputGate:
-        """Return the gate that combines the subtask's input channels."""
+    def input_gate(
+        self, deployment: pb.TaskDeployment, stored: Sequence[StoredChannel] = ()
+    ) -> InputGate:
+        """Return the gate that combines the subtask's input channels and the `stored` channels."""
         ...
 
     def result_partitions(
@@ -89,6 +95,9 @@ def task_info(job: pb.JobInformation, deployment: pb.TaskDeployment) -> TaskInfo
         restored_watermark=None if timed is None else timed.watermark,
         checkpoint_directory=deployment.checkpointing.directory,
         buffer_timeout_ms=_buffer_timeout_ms(job, deployment),
+        is_staged=job.is_staged,
+        stored_inputs=frozenset(source.input_index for source in deployment.shuffle_inputs)
+        - {gate.input_index for gate in deployment.gates},
     )
 
 
@@ -167,12 +176,22 @@ class TaskFactory:
         """
         edges = {edge.index: edge for edge in deployment.edges}
         specs = self._specs(edges)
-        partitions = self.channels.result_partitions(deployment, specs, guard)
-        gate = self.channels.input_gate(deployment) if deployment.gates else None
-        bindings: list[PartitionBinding] = []
-        for description, partition in zip(deployment.partitions, partitions, strict=True):
-            edge = edges[description.edge]
-            bindings.append((edge.source_operator, edge.source_tag, partition))
+        writers = [
+            create_writer(
+                output, deployment.attempt, partitioner_spec(edges[output.edge], specs), guard
+            )
+            for output in deployment.shuffle_outputs
+        ]
+        partitions = [*self.channels.result_partitions(deployment, specs, guard), *writers]
+        readers = list(map(ShuffleReader, deployment.shuffle_inputs))
+        has_input = readers or deployment.gates
+        gate = self.channels.input_gate(deployment, readers) if has_input else None
+        outputs = [edges[output.edge] for output in deployment.partitions]
+        outputs += [edges[output.edge] for output in deployment.shuffle_outputs]
+        bindings: list[PartitionBinding] = [
+            (edge.source_operator, edge.source_tag, partition)
+            for edge, partition in zip(outputs, partitions, strict=True)
+        ]
 
         context_class: type[TaskOperatorContext] = TaskOperatorContext
         make_chain: Callable[..., Chain] = Chain

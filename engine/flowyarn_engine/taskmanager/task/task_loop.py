@@ -28,6 +28,7 @@ from flowyarn_engine.operators.operator import TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.state.corruption import is_corruption
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
+from flowyarn_engine.taskmanager.shuffle.writer import ShuffleWriter
 from flowyarn_engine.taskmanager.snapshot.state_reader import stored_files
 from flowyarn_engine.taskmanager.snapshot.task_checkpoints import TaskCheckpoints
 from flowyarn_engine.taskmanager.snapshot.write_budget import WriteBudget
@@ -718,6 +719,9 @@ class TaskLoop:
             self._send(pb.FromSlot(metrics=pb.SlotMetrics(tasks=[last])))
         io = entry.metrics.io(entry.task)
         update = pb.TaskState(attempt=entry.attempt, state=state, failure=failure, metrics=io)
+        if state == pb.FINISHED and entry.task is not None:
+            outputs = entry.task.partitions
+            update.results.extend(out.result for out in outputs if isinstance(out, ShuffleWriter))
         self._send(pb.FromSlot(task_state=update))
 
     def _report_metrics(self) -> None:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import compress
 from typing import TYPE_CHECKING, Final
 
+from flowyarn.config.batch import has_auto_parallelism
 from flowyarn.datastream import DataStream
 from flowyarn.table.binder.builder import identity
 from flowyarn.table.optimizer.statistics import RowEstimator
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 
 #: A fragment ends at each multiple of this plan depth, which limits the nesting of DuckDB's query.
 _DEPTH_MAX: Final = 64
+#: The parallelism for which a plan is chosen if the JobManager derives the actual parallelism.
+_ASSUMED_PARALLELISM: Final = 16
 
 
 class BatchPlanner:
@@ -52,6 +55,8 @@ class BatchPlanner:
     def __init__(self, translation: Translation, estimator: RowEstimator) -> None:
         self._translation = translation
         parallelism = translation.env.get_parallelism()
+        if has_auto_parallelism(translation.env.get_configuration()):
+            parallelism = _ASSUMED_PARALLELISM
         self._fragments = Fragments(translation.settings, estimator, parallelism)
         self._consumers: Counter[Relation] = Counter()
 

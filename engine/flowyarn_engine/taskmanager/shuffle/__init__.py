@@ -1,0 +1,1 @@
+"""The shuffle files through which the stages of a batch job exchange records."""

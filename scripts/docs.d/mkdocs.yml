@@ -160,6 +160,7 @@ nav:
       - operations/web-ui.md
       - operations/checkpointing.md
       - operations/task-failure-recovery.md
+      - operations/batch-jobs.md
       - operations/state-backends.md
       - operations/savepoints.md
       - operations/resnapshot.md
@@ -235,6 +236,7 @@ nav:
           - internals/optimizer.md
           - internals/streaming-sql.md
           - internals/batch-sql.md
+          - internals/batch-stages.md
           - internals/deployment.md
           - internals/tools.md
           - internals/states.md

@@ -46,6 +46,7 @@ SUITES = {
     "models": Suite("models", "CPU time and latency of models, relative to their libraries"),
     "scale": Suite("scale", "CPU time of the JobManager with up to 10,000 subtasks", 1),
     "parallelism": Suite("parallelism", "CPU usage of one slot at a parallelism of up to 512"),
+    "batch-stages": Suite("batch_stages", "CPU time of file exchanges and task retries on YARN", 1),
     "mirror": Suite("mirror", "CPU time of reading an Iceberg table after 1,440 commits", 21),
     "time-limits": Suite("time_limits", "Recovery times and other durations that tests record", 1),
 }

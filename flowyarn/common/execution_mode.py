@@ -10,7 +10,7 @@ __all__ = ["ExecutionMode"]
 class ExecutionMode(Enum):
     """The data exchange mode of a batch program, accepted only for compatibility.
 
-    The mode has no effect because data exchanges in flowyarn are always pipelined.
+    The mode has no effect. The option `execution.batch-shuffle-mode` selects the data exchange.
     """
 
     PIPELINED = 0

@@ -10,7 +10,7 @@ __all__ = ["InputDependencyConstraint"]
 class InputDependencyConstraint(Enum):
     """The scheduling condition for a task with several inputs, accepted for compatibility.
 
-    The constraint has no effect because flowyarn schedules all tasks of a job together.
+    The constraint has no effect because the shuffle mode determines when tasks start.
     """
 
     ANY = 0

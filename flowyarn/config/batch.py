@@ -7,7 +7,7 @@ from flowyarn.config import options
 
 
 def asks_for_stages(configuration: Configuration) -> bool | None:
-    """Return whether the options select blocking exchanges, or None if they leave it open."""
+    """Return whether the options select blocking exchanges, or None if no mode is set."""
     mode = configuration.get(options.BATCH_SHUFFLE_MODE)
     return None if mode is None else mode != "ALL_EXCHANGES_PIPELINED"
 

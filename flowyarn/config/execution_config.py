@@ -268,7 +268,7 @@ class ExecutionConfig:
         return self._get(options.CANCELLATION_TIMEOUT).to_millis()
 
     def set_execution_mode(self, execution_mode: ExecutionMode) -> ExecutionConfig:
-        """Set the data exchange mode. Has no effect, because exchanges are always pipelined.
+        """Set the data exchange mode. Has no effect. Use `execution.batch-shuffle-mode`.
 
         Args:
             execution_mode: The mode to store.
@@ -288,7 +288,7 @@ class ExecutionConfig:
     ) -> ExecutionConfig:
         """Set the default input dependency constraint for scheduling.
 
-        This setting has no effect, because the tasks of a job are scheduled together.
+        This setting has no effect, because the shuffle mode determines when tasks start.
 
         Args:
             input_dependency_constraint: The constraint to store.

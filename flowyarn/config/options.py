@@ -1864,7 +1864,7 @@ EXECUTION_MODE: ConfigOption[str] = _option(
 INPUT_DEPENDENCY: ConfigOption[str] = _option(
     "execution-config.input-dependency-constraint", _ENUM, "ANY", choices=("ANY", "ALL"),
     description="Whether Flink schedules a task when any or all of its inputs are ready.",
-    no_effect="the tasks of a job are scheduled together",
+    no_effect="the shuffle mode determines when tasks start",
 )
 CANCELLATION_INTERVAL: ConfigOption[Duration] = _option(
     "task.cancellation.interval", _DURATION, _s(30),

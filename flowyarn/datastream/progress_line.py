@@ -198,7 +198,7 @@ def restart_lines(progress: JobProgress, last_reported: int) -> list[str]:
     causes: set[str] = set()
     for number, restart in enumerate(progress.last_restarts, first):
         if last_reported < number <= _completed_restarts(progress):
-            event = "repeated tasks" if progress.stages else f"restarted{_origin(restart)}"
+            event = "recovered" if progress.stages else f"restarted{_origin(restart)}"
             lines.append(f"{event} ({_ordinal(number)} time): {restart.cause}")
             if restart.detail not in details:
                 lines += [f"  {line}" for line in restart.detail.splitlines()]

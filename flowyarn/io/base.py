@@ -685,8 +685,9 @@ class SinkWriterContext(Protocol):
         has_run: Whether an earlier attempt of this subtask may have written output.
         input_type: The type of the records, or None if it is unknown.
         bounded: Whether the input stream is bounded.
-        checkpointed: Whether results are committed by checkpoints, which are periodic or follow the
-            input of a batch job. Savepoints are always possible.
+        checkpointed: Whether checkpoints commit the results. A streaming job takes them
+            periodically, and a batch job can take one after all input is processed. Savepoints are
+            always possible.
         auto_commit: Whether each subtask commits its own results without waiting for a checkpoint,
             which is the case if `bounded` and `checkpointed` are both false. Remaining results are
             committed when the task ends, unless the writer has failed. State is restored only from

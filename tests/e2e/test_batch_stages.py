@@ -21,6 +21,7 @@ import psutil
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from client_environment import create_client_environment
 from deltalake import DeltaTable, QueryBuilder
 from hadoop import Hadoop, User, running_cluster
 from hive import MetastoreServer, register, storage
@@ -67,14 +68,15 @@ else:
 
 
 @pytest.fixture(scope="module")
-def hadoop(default_client: Path) -> Iterator[Hadoop]:
-    """A cluster whose scheduler preempts containers."""
+def hadoop() -> Iterator[Hadoop]:
+    """A cluster whose scheduler preempts containers. Its clients have the lake extras."""
     directory = scratch_directory()
     home, options = directory / "hadoop", [f"--property={k}={v}" for k, v in _PREEMPTING.items()]
     try:
         with running_cluster(home, *options):
-            cache = default_client.with_name("cache")
-            yield Hadoop(home / "conf", home / "bin", directory / "users", cache, default_client)
+            client = create_client_environment(directory / "client", "hive", "iceberg", "delta")
+            users, cache = directory / "users", directory / "cache"
+            yield Hadoop(home / "conf", home / "bin", users, cache, client)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 

@@ -96,7 +96,7 @@ class SourceCoordinator(OperatorCoordinator, RenamedAttributes):
         self._add_reader(subtask_index)
         kind, body = events.decode(payload)
         if kind == events.REQUEST_SPLIT:
-            # A restarted reader asks again, but may finish before a further split would reach it.
+            # Ignore a restarted reader's request, because it may finish before the split arrives.
             is_repeated = self.outlives_subtasks and subtask_index in self._no_more_splits
             if not (self.batch and is_repeated):
                 self._running.handle_split_request(subtask_index)

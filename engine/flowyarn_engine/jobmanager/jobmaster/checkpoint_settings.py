@@ -1,6 +1,6 @@
 """Resolution of a job's checkpoint settings from job options, cluster options and defaults.
 
-A job in BATCH mode has no state to resume from, so it restarts from the beginning after a failure.
+A pipelined batch job has no state to resume from, so it starts over after a failure.
 Such a job takes a single checkpoint if it can be restarted, has a two-phase commit sink and has no
 collect sink. That checkpoint follows the end of the input and contains the sinks' committables, so
 results are committed exactly once even if a process fails during the commit. A job that runs in

@@ -45,7 +45,7 @@ class SlotReady(Struct, frozen=True):
 
 
 class SlotRemoved(Struct, frozen=True):
-    """A slot was lost or given up. Its task, if any, waits for `TaskRetried`."""
+    """A slot was lost or released. Its task, if any, waits for `TaskRetried`."""
 
     slot: int
 

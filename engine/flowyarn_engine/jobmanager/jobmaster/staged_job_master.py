@@ -4,7 +4,8 @@ It differs from the JobMaster of a pipelined job in three ways:
 
 - Tasks are deployed one by one, to the slots that the job gets (`stage_scheduler.py`).
 - A failed task is repeated on its own while the job stays RUNNING (`task_retries.py`). The whole
-  job starts over only if a coordinator, the JobManager or a shuffle file is lost.
+  job starts over only if a coordinator, the JobManager or a shuffle file is lost, or if
+  `_can_repeat` rejects the task.
 - Tasks take no part in checkpoints. If the job has sinks to commit, it takes one checkpoint of the
   coordinators after all tasks have finished. A run that finds this checkpoint only commits it.
 """

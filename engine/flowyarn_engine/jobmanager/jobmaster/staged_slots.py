@@ -151,7 +151,7 @@ class StagedSlots(JobSlots):
         return commands
 
     def cannot_start(self, event: SlotsLost) -> bool:
-        """Count the lost slots that were starting, and return whether another try is pointless."""
+        """Count the lost slots that were starting, and return whether to stop retrying."""
         slots = [self._pool.key(key).index for key in event.allocation_ids if self.owns(key)]
         starting = list(filter(self.scheduler.is_requested, slots))
         if not starting or event.reason.error_class == "TaskManagerLost":

@@ -82,7 +82,7 @@ class TaskRetries:
 
     @property
     def deadline_ms(self) -> int | None:
-        """The time at which `settle` has something to return, or None if nothing is pending."""
+        """The time of the next retry or decision, or None if nothing is pending."""
         return min((incident.due_ms for incident in self._pending), default=None)
 
     def add(self, incident: Incident) -> RestartLimitReached | None:

@@ -114,9 +114,10 @@ class FragmentOperator(Operator[FragmentSpec]):
     def _may_hold_back(self, index: int, awaited: int) -> bool:
         """Return whether input `awaited` is certain to arrive while `index` is backpressured.
 
-        Shuffle files can always wait. Otherwise, the operators upstream of `index` must feed
-        nothing else. Parallel subtasks that share their producers must also agree on which of two
-        inputs has priority. The later input has, because the build side of a join is on the right.
+        An input from shuffle files can always be backpressured. Otherwise, the operators upstream
+        of `index` must feed nothing else. Parallel subtasks that share their producers must also
+        agree on which of two inputs has priority. It is the later input, because the build side of
+        a join is on the right.
         """
         task = self.context.task
         if index in task.stored_inputs:

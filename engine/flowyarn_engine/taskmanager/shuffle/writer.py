@@ -90,7 +90,7 @@ class ShuffleWriter:
         output: The description of the file.
         name: The name of the file, which is unique to the attempt.
         partitioner: Assigns records to subpartitions.
-        combine: Shortens each batch before it is partitioned. See `PartitionerSpec.combiner`.
+        combine: Pre-aggregates each batch before it is partitioned. See `PartitionerSpec.combiner`.
 
     Attributes:
         result: The description of the complete file, once the partition is closed.

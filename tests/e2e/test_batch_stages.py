@@ -74,7 +74,7 @@ def hadoop() -> Iterator[Hadoop]:
     home, options = directory / "hadoop", [f"--property={k}={v}" for k, v in _PREEMPTING.items()]
     try:
         with running_cluster(home, *options):
-            client = create_client_environment(directory / "client", "hive", "iceberg", "delta")
+            client = create_client_environment(directory / "client", "iceberg", "delta")
             users, cache = directory / "users", directory / "cache"
             yield Hadoop(home / "conf", home / "bin", users, cache, client)
     finally:
@@ -196,20 +196,25 @@ class _Sinks:
 
     def __init__(self, session: _Session, metastore: MetastoreServer) -> None:
         self._session = session
-        database = metastore.new_database(metastore.directory / "data" / "warehouse")
         self._url = url = session.user.new_url()
+        database = metastore.new_database(metastore.directory / "data" / "warehouse")
         register(metastore.client, database, "totals", storage("parquet", f"{url}/hive", _COLUMNS))
-        catalog = {"catalog-type": "hive", "hive-conf-dir": metastore.conf_dir}
-        self._iceberg = TableLoader.from_catalog(CatalogLoader("lake", catalog), f"{database}.ice")
+        catalog = {
+            "catalog-type": "jdbc",
+            "uri": f"jdbc:sqlite:{session.user.work}/catalog.db",
+            "warehouse": f"{url}/iceberg",
+        }
+        properties = ", ".join(f"'{key}' = '{value}'" for key, value in catalog.items())
+        self._iceberg = TableLoader.from_catalog(
+            CatalogLoader("lake", catalog), f"{database}.iceberg"
+        )
         columns = "(k BIGINT, total BIGINT, run INT)"
-        self.tables = ["files", f"hive.{database}.totals", f"lake.{database}.ice", "delta"]
+        self.tables = ["files", f"hive.{database}.totals", f"lake.{database}.iceberg", "delta"]
         self.definitions = [
             f"CREATE CATALOG hive WITH ('type' = 'hive', 'hive-conf-dir' = '{metastore.conf_dir}')",
-            f"""CREATE CATALOG lake WITH (
-                'type' = 'iceberg', 'catalog-type' = 'hive',
-                'hive-conf-dir' = '{metastore.conf_dir}')""",
-            f"""CREATE TABLE IF NOT EXISTS lake.{database}.ice {columns}
-                WITH ('location' = '{url}/iceberg')""",
+            f"CREATE CATALOG lake WITH ('type' = 'iceberg', {properties})",
+            f"CREATE DATABASE IF NOT EXISTS lake.{database}",
+            f"CREATE TABLE IF NOT EXISTS lake.{database}.iceberg {columns}",
             f"""CREATE TABLE files {columns} WITH (
                 'connector' = 'filesystem', 'path' = '{url}/files', 'format' = 'parquet')""",
             f"""CREATE TABLE delta {columns} WITH (
@@ -334,7 +339,7 @@ def test_four_sinks_are_exact_after_kills_and_preemptions(
                 output = client.communicate(timeout=600)
             finally:
                 client.kill()
-        assert client.returncode == 0, (run, fault, output)
+        assert client.returncode == 0, f"run {run}, {fault}: {output[1]}"
         rows = Counter((k, sum(range(k, _ROWS, _KEYS)), run) for k in range(_KEYS))
         visible, written = (visible if verb == "INTO" else Counter()) + rows, written + rows
         sinks.check(visible, written)

@@ -162,8 +162,11 @@ def parts_of(
 ) -> list[TaskPart | None]:
     """Return the checkpoint acknowledgments of a vertex's subtasks, by subtask index.
 
-    The value is None for a subtask that has not acknowledged the checkpoint.
+    The value is None for a subtask that has not acknowledged the checkpoint. The list is empty for
+    a job that runs in stages, whose tasks take no part in its checkpoint.
     """
+    if not record.job.tasks:
+        return []
     attempts = iter(record.job.tasks)  # ordered by vertex, then by subtask index
     for vertex, parallelism in zip(job.vertices, record.job.parallelism, strict=True):
         parts = [record.parts.get(next(attempts)) for _ in range(parallelism)]

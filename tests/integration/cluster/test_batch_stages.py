@@ -279,6 +279,9 @@ def test_parallelism_follows_the_size_of_each_stage(
     job = details(cluster, client)
     assert [stage["parallelism"] for stage in job["stages"]] == [4, 7, 1]
     assert sorted(node["parallelism"] for node in job["plan"]["nodes"]) == [1, 4, 7]
+    rest, path = connect(cluster.client_options), f"/jobs/{job['jid']}/checkpoints/details/1"
+    assert rest.get(path)["status"] == "COMPLETED"
+    assert rest.get(f"{path}/subtasks/{job['vertices'][0]['id']}")["subtasks"] == []
 
 
 def test_small_job_without_parallelism_keeps_the_order_of_its_records(

@@ -294,7 +294,8 @@ def test_exceptions_tab_shows_user_traceback(browser: Browser, site: Site, faile
 
 
 def test_batch_job_page_shows_stages(browser: Browser, site: Site) -> None:
-    env = site.cluster.environment(5).set_runtime_mode(RuntimeExecutionMode.BATCH)
+    env = site.cluster.environment(5)
+    env.set_runtime_mode(RuntimeExecutionMode.BATCH)
     env.from_sequence(0, 99).key_by(lambda number: number % 7).reduce(max).name("largest").print()
     client = env.execute_async()
     client.get_job_execution_result().result(DEADLINE_S)

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import threading
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from flowyarn.common.job_status import JobStatus
@@ -189,7 +189,7 @@ class JobPersistence:
 
     def _submit(self, work: Callable[..., object], *arguments: Callable[[], None]) -> None:
         if not self._closed:
-            self._thread.submit(work, *arguments)
+            self._thread.submit(work, *arguments).add_done_callback(_log_defect)
 
     # ------------------------------------------------------------------ on other threads
 
@@ -248,6 +248,12 @@ class JobPersistence:
     def _depose(self, error: NotLeaderError) -> None:
         if not self.deposed.done():
             self.deposed.set_result(error)
+
+
+def _log_defect(operation: Future[object]) -> None:
+    """Log an unexpected exception, which the executor would discard."""
+    if error := operation.exception():
+        logger.error("cannot persist the current state of a job", exc_info=error)
 
 
 def end_of(master: JobMaster, retained: bool = False) -> JobEnd:

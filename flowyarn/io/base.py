@@ -688,6 +688,8 @@ class SinkWriterContext(Protocol):
         checkpointed: Whether checkpoints commit the results. A streaming job takes them
             periodically, and a batch job can take one after all input is processed. Savepoints are
             always possible.
+        is_staged: Whether the job runs in stages. Its writers are never restored, and its sources
+            may start after a writer has finished.
         auto_commit: Whether each subtask commits its own results without waiting for a checkpoint,
             which is the case if `bounded` and `checkpointed` are both false. Remaining results are
             committed when the task ends, unless the writer has failed. State is restored only from
@@ -711,6 +713,7 @@ class SinkWriterContext(Protocol):
     bounded: bool
     checkpointed: bool
     auto_commit: bool
+    is_staged: bool
     restored_checkpoint_id: int | None
     checkpoint_id: int
 
@@ -900,6 +903,8 @@ class Sink(RenamedAttributes, ABC):
     #: The reason why committables cannot wait for the other tasks of a batch job, or "". A job with
     #: such a sink does not run in stages.
     pipelining_reason: str = ""
+    #: Whether the sink keeps parallelism 1 in a job that derives its parallelism from its input.
+    has_fixed_parallelism: bool = False
     #: Whether a batch job that runs in stages also calls `clean_up` before its only commit. Set
     #: this if the output of lost tasks cannot be recognized afterward. `clean_up` must then
     #: preserve the output of the committables that it receives.

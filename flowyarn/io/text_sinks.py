@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from flowyarn.errors import OutputTargetError
@@ -54,6 +54,7 @@ class _OneFileSink(Sink, ABC):
 
     two_phase = True
     commits_at_end_of_input = True
+    has_fixed_parallelism = True  # the path is a file or a directory, depending on the parallelism
     supports_object_reuse = True
 
     def __init__(self, path: str, overwrite: bool = False) -> None:
@@ -122,7 +123,7 @@ class _OneFileSink(Sink, ABC):
 
     def create_committer(self) -> Committer:
         """Create a committer that renames or concatenates the hidden files."""
-        return PartFileCommitter()
+        return _TextCommitter()
 
     def clean_up(
         self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
@@ -148,8 +149,10 @@ class _OneFileSink(Sink, ABC):
                 hint="choose another path, or remove the directory",
             )
         if self.overwrite:
+            if context.is_staged:
+                return  # later tasks may still read the old files, so the commit replaces them
             if context.parallelism > 1:
-                self._remove_conflicting_files(context)
+                _remove_conflicting_files(target, context.parallelism)
             if context.bounded and context.checkpointed:
                 fs.remove(target)  # so a file found after a restore must be this job's
             return
@@ -158,15 +161,33 @@ class _OneFileSink(Sink, ABC):
         if fs.exists(target) or (context.parallelism > 1 and _is_file(self.path)):
             raise _exists(target)
 
-    def _remove_conflicting_files(self, context: SinkWriterContext) -> None:
-        """Remove a file at the directory's path, or output left by a higher parallelism."""
-        if _is_file(self.path):
-            fs.remove(self.path)
-        elif context.subtask_index == 0 and fs.exists(self.path):
-            for info in fs.list_files(self.path):
-                name = info.path.rpartition("/")[2]
-                if name.isdigit() and int(name) > context.parallelism:
-                    fs.remove(info.path)
+
+def _remove_conflicting_files(target: str, parallelism: int) -> None:
+    """Remove a file at the path of `target`'s directory, or the output of a higher parallelism."""
+    directory, _, number = target.rpartition("/")
+    if _is_file(directory):
+        fs.remove(directory)
+    elif number == "1" and fs.exists(directory):
+        for info in fs.list_files(directory):
+            name = info.path.rpartition("/")[2]
+            if name.isdigit() and int(name) > parallelism:
+                fs.remove(info.path)
+
+
+@dataclass(frozen=True)
+class _PendingOverwrite(Pending):
+    """One of `parallelism` files that replace the earlier output at their directory's path."""
+
+    parallelism: int = 0
+
+
+class _TextCommitter(PartFileCommitter):
+    def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
+        """Remove the output that the files replace, and then commit the files."""
+        for pending in committables:
+            if isinstance(pending, _PendingOverwrite):
+                _remove_conflicting_files(pending.target, pending.parallelism)
+        return super().commit(committables)
 
 
 def _exists(target: str) -> OutputTargetError:
@@ -381,6 +402,9 @@ class _HiddenWriter(_TextWriter):
             return []
         self._retain_file = True
         parts, self._parts = self._parts, []
+        if self._replaces and self._context.is_staged and self._context.parallelism > 1:
+            pending = _PendingOverwrite.of(self._target, *parts, replaces=True)
+            return [replace(pending, parallelism=self._context.parallelism)]
         return [Pending.of(self._target, *parts, replaces=self._replaces)]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import pickle
 import random
@@ -201,7 +202,7 @@ class _Sinks:
         register(metastore.client, database, "totals", storage("parquet", f"{url}/hive", _COLUMNS))
         catalog = {
             "catalog-type": "jdbc",
-            "uri": f"jdbc:sqlite:{session.user.work}/catalog.db",
+            "uri": f"jdbc:sqlite:{_shared_file(session.hadoop.conf_dir.parent / 'catalog')}",
             "warehouse": f"{url}/iceberg",
         }
         properties = ", ".join(f"'{key}' = '{value}'" for key, value in catalog.items())
@@ -221,23 +222,40 @@ class _Sinks:
                 'connector' = 'delta', 'table-path' = '{url}/delta')""",
         ]
 
-    def stored_rows(self, name: str) -> Counter[tuple[int, ...]]:
-        """Return the rows of all data files of a table, whether or not they are committed."""
-        rows: Counter[tuple[int, ...]] = Counter()
-        for path in self._session.files(f"{self._url}/{name}"):
-            if not re.search("/(metadata|_delta_log)/|/_SUCCESS", path):
-                assert "/." not in path, f"the hidden file {path} remains"
-                data = self._session.hadoop.filesystem.cat_file(path)
-                rows += _counted(pq.read_table(pa.BufferReader(data)))
-        return rows
+    def _data_files(self, name: str) -> list[str]:
+        """Return the paths of all data files of a table, whether or not they are committed."""
+        paths = self._session.files(f"{self._url}/{name}")
+        return [path for path in paths if not re.search("/(metadata|_delta_log)/|/_SUCCESS", path)]
 
-    def check(self, visible: Counter[tuple[int, ...]], written: Counter[tuple[int, ...]]) -> None:
-        """Compare the tables with `visible`. Lake tables retain all `written` rows as history."""
-        assert self.stored_rows("files") == self.stored_rows("hive") == visible
-        assert self.stored_rows("iceberg") == self.stored_rows("delta") == written
-        assert _counted(self._iceberg.load().scan().to_arrow()) == visible
+    def check(self, rows: Counter[tuple[int, ...]]) -> None:
+        """Compare the tables with `rows`, and look for files that no commit refers to."""
+        read = self._session.hadoop.filesystem.cat_file
+        for name in ("files", "hive"):
+            paths = self._data_files(name)
+            assert not [path for path in paths if "/." in path], "hidden files remain"
+            parts = [pq.read_table(pa.BufferReader(read(path))) for path in paths]
+            assert _counted(pa.concat_tables(parts)) == rows, name
+
+        iceberg = self._iceberg.load()
+        assert _counted(iceberg.scan().to_arrow()) == rows
+        history = iceberg.inspect.all_data_files()["file_path"].to_pylist()
+        assert set(self._data_files("iceberg")) <= {urlsplit(url).path for url in history}
+
         reader = QueryBuilder().register("t", DeltaTable(f"{self._url}/delta"))
-        assert _counted(pa.table(reader.execute("SELECT * FROM t").read_all())) == visible
+        assert _counted(pa.table(reader.execute("SELECT * FROM t").read_all())) == rows
+        commits = [p for p in self._session.files(f"{self._url}/delta") if p.endswith(".json")]
+        actions = [json.loads(line) for path in commits for line in read(path).splitlines()]
+        added = {action["add"]["path"] for action in actions if "add" in action}
+        assert {path.partition("/delta/")[2] for path in self._data_files("delta")} <= added
+
+
+def _shared_file(directory: Path) -> Path:
+    """Create an empty file for SQLite. Containers run as another user, and must write to it."""
+    directory.mkdir()
+    directory.chmod(0o777)
+    (directory / "catalog.db").touch()
+    (directory / "catalog.db").chmod(0o666)
+    return directory / "catalog.db"
 
 
 def _counted(table: pa.Table) -> Counter[tuple[int, ...]]:
@@ -308,7 +326,6 @@ def test_four_sinks_are_exact_after_kills_and_preemptions(
     view = f"""CREATE TEMPORARY VIEW totals AS SELECT MOD(n, {_KEYS}) AS k, SUM(n) AS total
         FROM (SELECT pad, MAX(n) AS n FROM numbers GROUP BY pad) GROUP BY MOD(n, {_KEYS})"""
     visible: Counter[tuple[int, ...]] = Counter()
-    written: Counter[tuple[int, ...]] = Counter()
     retries: Counter[str] = Counter()
     for run in range(RUNS):
         fault, verb = (
@@ -341,8 +358,8 @@ def test_four_sinks_are_exact_after_kills_and_preemptions(
                 client.kill()
         assert client.returncode == 0, f"run {run}, {fault}: {output[1]}"
         rows = Counter((k, sum(range(k, _ROWS, _KEYS)), run) for k in range(_KEYS))
-        visible, written = (visible if verb == "INTO" else Counter()) + rows, written + rows
-        sinks.check(visible, written)
+        visible = (visible if verb == "INTO" else Counter()) + rows
+        sinks.check(visible)
         await_condition(lambda: not session.shuffle_directories())
         job = session.newest_job()
         retries[fault] += job["restarts"]

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct, field
 
 from flowyarn.datastream.executor import JOB_NAME_MAX
-from flowyarn.datastream.operator_specs import SourceSpec
+from flowyarn.datastream.operator_specs import SinkSpec, SourceSpec
 from flowyarn.datastream.transformations import (
     OperatorTransformation,
     PartitionerKind,
@@ -173,11 +173,15 @@ def _node(
 ) -> StreamNode:
     """Create a node with its input edges. The upstream operators must already be in `nodes`."""
     origins = [list(_origins(upstream, nodes)) for upstream in transformation.inputs]
+    spec = transformation.spec
+    is_fixed = (
+        settings.auto_parallelism and isinstance(spec, SinkSpec) and spec.sink.has_fixed_parallelism
+    )
     node = StreamNode(
         transformation=transformation,
         name=_display_name(transformation),
         parallelism=transformation.parallelism or settings.parallelism,
-        parallelism_set=transformation.parallelism is not None,
+        parallelism_set=transformation.parallelism is not None or is_fixed,
         max_parallelism=transformation.max_parallelism or settings.max_parallelism,
         slot_sharing_group=_slot_sharing_group(transformation, origins),
         buffer_timeout_ms=(

@@ -14,6 +14,7 @@ from typing import Any
 
 import duckdb
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 from standalone import StandaloneCluster
 
@@ -282,6 +283,40 @@ def test_parallelism_follows_the_size_of_each_stage(
     rest, path = connect(cluster.client_options), f"/jobs/{job['jid']}/checkpoints/details/1"
     assert rest.get(path)["status"] == "COMPLETED"
     assert rest.get(f"{path}/subtasks/{job['vertices'][0]['id']}")["subtasks"] == []
+
+
+@pytest.mark.parametrize("parallelism", [None, 1, 3])
+def test_text_file_is_overwritten_only_by_the_commit(
+    cluster: StandaloneCluster, tmp_path: Path, parallelism: int | None
+) -> None:
+    file, numbers = tmp_path / "numbers", range(20_000)
+    file.write_text("".join(f"{number}\n" for number in numbers))
+
+    def rewrite(function: Callable[[int], int]) -> None:
+        env = batch_environment(
+            cluster, parallelism, **{f"{_AUTO}.avg-data-volume-per-task": "9 kb"}
+        )
+        lines = env.read_text_file(str(file)).map(int).map(function)
+        lines.write_as_text(str(file), overwrite=True)
+        env.execute()
+
+    with pytest.raises(JobFailedError, match="ZeroDivisionError"):
+        rewrite(lambda number: 1 // (numbers[-1] - number))
+    assert lines_in(tmp_path) == sorted(map(str, numbers))
+    rewrite(lambda number: -number)
+    assert lines_in(tmp_path) == sorted(str(-number) for number in numbers)
+    assert file.is_dir() == (parallelism == 3)
+
+
+def test_job_ends_on_a_cluster_with_a_job_store(tmp_path: Path) -> None:
+    cluster = StandaloneCluster(1, 1, f"high-availability.storageDir: {tmp_path / 'store'}")
+    try:
+        env = batch_environment(cluster, 2)
+        write_lines(env.from_sequence(0, 9).rebalance(), tmp_path / "out")
+        env.execute_async().get_job_execution_result().result(DEADLINE_S)
+        assert "cannot archive" not in cluster.output("job_manager")
+    finally:
+        cluster.stop()
 
 
 def test_small_job_without_parallelism_keeps_the_order_of_its_records(

@@ -183,6 +183,7 @@ class WriterContext:
         self.bounded = bounded
         self.checkpointed = checkpointed
         self.auto_commit = not (bounded or checkpointed)
+        self.is_staged = False
         self.commit_requested = False
         self.restored_checkpoint_id = restored
         self.checkpoint_id = 0

@@ -157,7 +157,7 @@ class JobPersistence:
             then()
 
         def store() -> None:
-            self._store.ended(job_id, end, archive())
+            self._store.ended(job_id, end, _archive_or_empty(archive))
             if self._registry is not None and ending is not None:
                 self._registry.ended(ending)
 
@@ -248,6 +248,15 @@ class JobPersistence:
     def _depose(self, error: NotLeaderError) -> None:
         if not self.deposed.done():
             self.deposed.set_result(error)
+
+
+def _archive_or_empty(archive: Callable[[], str]) -> str:
+    """Return a job's archive. An error must not lose the job's end, or the job would run again."""
+    try:
+        return archive()
+    except Exception:
+        logger.exception("cannot archive a job")
+        return ""
 
 
 def _log_defect(operation: Future[object]) -> None:

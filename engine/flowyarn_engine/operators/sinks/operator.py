@@ -105,6 +105,7 @@ class _WriterContext(RenamedAttributes):
         self.commit_requested = False
         task = context.task
         self.bounded = context.blob.bounded
+        self.is_staged = task.is_staged
         self.checkpointed = task.checkpointed or task.is_staged
         self.auto_commit = not (self.bounded or self.checkpointed)
         self.job_id = task.job_id

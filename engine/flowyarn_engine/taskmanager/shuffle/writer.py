@@ -34,6 +34,8 @@ _PURPOSE: Final = (
     "TaskManagers must share; with execution.batch-shuffle-mode set to ALL_EXCHANGES_PIPELINED, "
     "the job needs no such files"
 )
+#: The multiples of this number, modulo 1, are spread evenly over the unit interval.
+_GOLDEN_RATIO: Final = (1 + 5**0.5) / 2
 _UNKEYED: Final = (PartitionerKind.REBALANCE, PartitionerKind.RESCALE, PartitionerKind.SHUFFLE)
 
 
@@ -44,16 +46,17 @@ def create_writer(
     user_code: AbstractContextManager[None],
 ) -> ShuffleWriter:
     """Create the writer of an attempt. The partitioner calls user functions inside `user_code`."""
+    rng = random.Random(f"{attempt.id}/{output.edge}")
     partitioner: Partitioner
     if output.is_adaptive and spec.kind in _UNKEYED:
-        partitioner = ContiguousPartitioner(output.subpartitions)
+        partitioner = ContiguousPartitioner(output.subpartitions, rng)
     else:
         partitioner = create_partitioner(
             spec,
             output.subpartitions,
             subtask_index=attempt.subtask_index,
             max_parallelism=output.key_groups,
-            rng=random.Random(f"{attempt.id}/{output.edge}"),
+            rng=rng,
             user_code=user_code,
         )
     name = f"{attempt.subtask_index}-{attempt.attempt_number}"
@@ -64,16 +67,20 @@ class ContiguousPartitioner:
     """Rebalances records among consumers that may each read several subpartitions.
 
     Each subpartition gets a contiguous slice of a batch. Round-robin would reorder the records for
-    a single consumer, and so change the output of a small job.
+    a single consumer, and so change the output of a small job. The slice boundaries are rounded
+    differently for each batch, so that batches of one record also reach all subpartitions.
     """
 
-    def __init__(self, subpartitions: int) -> None:
+    def __init__(self, subpartitions: int, rng: random.Random) -> None:
         self._subpartitions = subpartitions
+        self._phase = rng.random()
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
         """Cut the batch into slices of about equal length."""
         batch, count = batch.with_keys(None), self._subpartitions
-        bounds = [len(batch) * index // count for index in range(count + 1)]
+        self._phase = (self._phase + _GOLDEN_RATIO) % 1
+        shift = int(self._phase * count)
+        bounds = [(len(batch) * index + shift) // count for index in range(count + 1)]
         return [
             (index, batch.slice(bounds[index], bounds[index + 1] - bounds[index]))
             for index in range(count)
@@ -235,22 +242,25 @@ class ShuffleWriter:
         """Drop a control element. The reader emits the final watermark and the end of input."""
 
     def available(self) -> bool:
+        """Return true, because `emit` blocks while it writes."""
         return True
 
     def check_connections(self) -> None:
-        pass
+        """Do nothing, because `emit` and `close` raise the errors."""
 
     def batch_rows(self) -> int:
+        """Return the largest batch size, because latency does not matter."""
         return ROWS_MAX
 
     def flush(self) -> None:
-        pass
+        """Do nothing, because no consumer reads the file before it is closed."""
 
     def pass_on(self) -> None:
-        pass
+        """Do nothing. See `flush`."""
 
     def next_flush_ms(self) -> float | None:
+        """Return None. See `flush`."""
         return None
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        pass
+        """Do nothing, because the partition is always available."""

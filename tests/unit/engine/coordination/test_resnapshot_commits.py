@@ -78,6 +78,7 @@ class Attempt:
             operator_id="sink",
             operator_name="sink",
             run="0",
+            is_staged=False,
             shared={},
             call_later=lambda _, action: self._actions.put(action),
             fail_job=self._fail,

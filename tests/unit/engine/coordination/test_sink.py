@@ -73,7 +73,7 @@ class Context:
     operator_name = "Writer"
     parallelism = 2
     run = run_prefix("job", "1-a", 0)
-    keeps_checkpoints = False
+    keeps_checkpoints = is_staged = False
 
     def __init__(self):
         self.actions = queue.SimpleQueue()

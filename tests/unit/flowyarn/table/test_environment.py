@@ -533,7 +533,7 @@ def test_table_default_parallelism_option_sets_the_parallelism_of_sql_insert_job
     for parallelism in ("3", "-1"):
         tables.execute_sql(f"SET 'table.exec.resource.default-parallelism' = '{parallelism}'")
         tables.execute_sql("INSERT INTO t SELECT 1")
-    assert seen == ["3", "1"]
+    assert seen == ["3", None]
 
 
 def test_state_ttl_hint_overrides_global_ttl():

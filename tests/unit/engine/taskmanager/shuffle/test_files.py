@@ -124,3 +124,10 @@ def test_task_that_outlives_its_job_creates_no_directory(tmp_path: Path) -> None
     with pytest.raises(FlowyarnError, match="exchange data through files"):
         output.close(discard=False)
     assert not list(tmp_path.iterdir())
+
+
+def test_batches_of_one_record_are_spread_over_all_consumers() -> None:
+    partitioner = writer.ContiguousPartitioner(128, random.Random(0))
+    batch = batch_of([(1, 1, "x")], is_columnar=False)
+    consumers = [partitioner.split(batch)[0][0] // 16 for _ in range(80)]
+    assert all(8 <= consumers.count(consumer) <= 12 for consumer in range(8))

@@ -210,12 +210,12 @@ def test_end_of_input_finishes_task() -> None:
     gates: list[Any] = []
     make_gate = harness.plane.input_gate
 
-    def input_gate(deployment: pb.TaskDeployment) -> Any:
-        gates.append(make_gate(deployment))
+    def input_gate(*arguments: Any) -> Any:
+        gates.append(make_gate(*arguments))
         gates[-1].poll = lambda: (0, EndOfInput())
         return gates[-1]
 
-    harness.plane.input_gate = input_gate  # type: ignore[method-assign]
+    harness.plane.input_gate = input_gate  # type: ignore[assignment, method-assign]
     harness.on_state = {"FINISHED": harness.shut_down, "FAILED": harness.shut_down}
     harness.deploy()
     harness.loop.run()

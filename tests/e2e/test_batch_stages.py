@@ -87,8 +87,11 @@ class _Session:
 
     def __init__(self, user: User, application_id: str) -> None:
         self.user, self.hadoop, self.id = user, user.hadoop, application_id
-        self._rest = YarnCluster({}, application_id).rest()
+        self.reconnect()
         (user.work / "statements.py").write_text(_PROGRAM)
+
+    def reconnect(self) -> None:
+        self._rest = YarnCluster({}, self.id).rest()
 
     def start(self, statements: list[str], *options: object) -> Popen[str]:
         (self.user.work / "job.pickle").write_bytes(pickle.dumps(statements))
@@ -361,6 +364,7 @@ def test_four_sinks_are_exact_after_kills_and_preemptions(
         visible = (visible if verb == "INTO" else Counter()) + rows
         sinks.check(visible)
         await_condition(lambda: not session.shuffle_directories())
+        session.reconnect()
         job = session.newest_job()
         retries[fault] += job["restarts"]
         print(

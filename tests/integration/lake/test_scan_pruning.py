@@ -167,6 +167,7 @@ class Scan:
             SimpleNamespace(
                 batch=True,
                 parallelism=1,
+                registered_readers=lambda: [0],
                 call_async=lambda work, handler, period_ms: self.scans.append((work, handler)),
                 assign_split=lambda split, reader: self.reader.add_splits([split]),
                 signal_no_more_splits=lambda reader: self.reader.notify_no_more_splits(),

@@ -11,6 +11,7 @@ tables are on the local disk, so that HDFS works only for the exchanges and the 
 from __future__ import annotations
 
 import re
+import shutil
 import statistics
 import subprocess
 import sys
@@ -93,6 +94,11 @@ class _Session:
         self._directory, self._id, self._data = directory, application_id, data
         #: The last known CPU time of each daemon and container, including those that have ended.
         self._cpu_s: dict[int, float] = {}
+        # Containers cannot read the client's files outside the Hadoop directory.
+        self._cached = next(iter(data.tables("q1").values())).parents[1]
+        self._tables = Path(shutil.copytree(self._cached, Path(directory, "hadoop", "tables")))
+        for path in (self._tables, *self._tables.rglob("*")):
+            path.chmod(0o755)
 
     def compare(self, case: str) -> dict[str, float]:
         """Return the CPU seconds of both variants of a case."""
@@ -132,7 +138,7 @@ class _Session:
         env = StreamExecutionEnvironment.get_execution_environment(Configuration(settings))
         tables = StreamTableEnvironment.create(env, EnvironmentSettings.in_batch_mode())
         for statement in self._data.create_statements(query):
-            tables.execute_sql(statement)
+            tables.execute_sql(statement.replace(self._cached.as_uri(), self._tables.as_uri()))
         with tables.execute_sql(self._data.flink_text(query)).collect() as rows:
             return list(map(reference.comparable, rows))
 

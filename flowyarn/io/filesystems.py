@@ -11,6 +11,7 @@ from __future__ import annotations
 import io
 import os
 import re
+import shutil
 import stat
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -446,7 +447,10 @@ def rename_if_absent(source: str, target: str) -> bool:
             filesystem, inner = _filesystem(source)
             _, inner_target = _filesystem(target)
             filesystem.makedirs(inner_target.rpartition("/")[0], exist_ok=True)
-            filesystem.mv(inner, inner_target, overwrite=False)
+            try:
+                filesystem.mv(inner, inner_target, overwrite=False)
+            except FileExistsError:
+                return False
             return True
         path, local = local_path(source), local_path(target)
         os.makedirs(os.path.dirname(local) or ".", exist_ok=True)
@@ -463,6 +467,11 @@ def rename_if_absent(source: str, target: str) -> bool:
         else:
             os.unlink(path)
         return True
+
+
+def has_atomic_rename(path: str) -> bool:
+    """Return whether `rename` and `rename_if_absent` are atomic on the file system of `path`."""
+    return is_local(path) or _is_hdfs(path)
 
 
 def have_same_content(path: str, other: str) -> bool:
@@ -585,6 +594,28 @@ def is_device(path: str) -> bool:
         return False
     local = local_path(path)
     return os.path.exists(local) and not (os.path.isfile(local) or os.path.isdir(local))
+
+
+def make_directories(directory: str) -> None:
+    """Create a directory and its missing parents."""
+    with writing(directory):
+        if is_local(directory):
+            os.makedirs(local_path(directory), exist_ok=True)
+        else:
+            filesystem, inner = _filesystem(directory)
+            filesystem.makedirs(inner, exist_ok=True)
+
+
+def remove_tree(directory: str) -> None:
+    """Delete a directory with its contents, if it exists. Symbolic links are not followed."""
+    with writing(directory), suppress(FileNotFoundError):
+        if not is_local(directory):
+            filesystem, inner = _filesystem(directory)
+            filesystem.rm(inner, recursive=True)
+        elif os.path.islink(local_path(directory)):
+            os.unlink(local_path(directory))
+        else:
+            shutil.rmtree(local_path(directory))
 
 
 def remove_if_empty(directory: str) -> None:

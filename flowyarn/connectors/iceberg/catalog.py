@@ -44,7 +44,6 @@ from flowyarn.table.connector_options import (
 
 if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
-    from pyiceberg.io import FileIO
     from pyiceberg.table import Table
 
     from flowyarn.connectors.iceberg.untrusted_metadata import GuardedCatalog
@@ -169,7 +168,7 @@ class CatalogLoader:
 
     @staticmethod
     def hadoop(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
-        """Create a loader for a read-only Hadoop catalog, which locates tables by directory.
+        """Create a loader for a Hadoop catalog, which locates tables by directory.
 
         Args:
             name: The catalog name.
@@ -231,12 +230,9 @@ class CatalogLoader:
         return self.options.get("catalog-type", _CLASSES.get(implementation, implementation))
 
     @property
-    def is_directory(self) -> bool:
-        """Whether this is a Hadoop catalog, which is only a directory tree.
-
-        Such a catalog has no service that tracks the current version of a table.
-        """
-        return self._type == "hadoop"
+    def is_read_only(self) -> bool:
+        """Whether this is a Hadoop catalog in an object store, which cannot commit atomically."""
+        return self._type == "hadoop" and not fs.has_atomic_rename(self.options["warehouse"])
 
     @property
     def _s3(self) -> Mapping[str, Any]:
@@ -259,8 +255,6 @@ class CatalogLoader:
     def load(self) -> Catalog:
         """Open the catalog.
 
-        Hadoop catalogs cannot be opened. Use `load_table` to read their tables.
-
         Returns:
             The pyiceberg catalog.
 
@@ -271,7 +265,6 @@ class CatalogLoader:
             ClusterUnreachableError: If the catalog server is unavailable.
         """
         self.check()
-        assert not self.is_directory, "use load_table for Hadoop catalogs"
         import_pyiceberg()
         catalog = self._open()
         catalog.s3 = self._s3
@@ -285,6 +278,10 @@ class CatalogLoader:
             return metastore_catalog(self.name, settings, self._properties())
         properties = self._properties()
         with translate_errors(f"opening the Iceberg catalog {self.name!r}", InputError):
+            if self._type == "hadoop":
+                from flowyarn.connectors.iceberg.directory import DirectoryTables
+
+                return DirectoryTables(self.name, **properties)
             if self._type == "rest":
                 from flowyarn.connectors.iceberg.rest import RestTables
 
@@ -328,44 +325,19 @@ class CatalogLoader:
             InputError: If the table does not exist or cannot be opened.
             ClusterUnreachableError: If the catalog server is unavailable.
         """
-        if not self.is_directory:
-            catalog = self.load()
-            from pyiceberg.exceptions import NoSuchTableError
+        catalog = self.load()
+        from pyiceberg.exceptions import NoSuchTableError
 
-            with translate_errors(f"opening the Iceberg table {database}.{name}", InputError):
-                try:
-                    return catalog.load_table((database, name))
-                except NoSuchTableError as error:
-                    table_names = [identifier[-1] for identifier in catalog.list_tables(database)]
-                    raise MissingInputError(
-                        f"the catalog {self.name!r} has no Iceberg table {database}.{name}",
-                        hint=nearest(name, table_names),
-                    ) from error
-        self.check()
-        import_pyiceberg()
-        from pyiceberg.catalog.noop import NoopCatalog
-        from pyiceberg.serializers import FromInputFile
-        from pyiceberg.table import StaticTable
-
-        from flowyarn.connectors.iceberg.files import FileSystems
-
-        directory = fs.join(fs.absolute(self.options["warehouse"]), database, name)
-        with translate_errors(f"opening the Iceberg table at {directory}", InputError):
-            # Do not use `StaticTable.from_metadata` here. It imports any `FileIO` class named in
-            # the table's properties, which would let the table's writers run code in this process.
-            files = FileSystems(s3=self._s3)
-            location = _metadata_location(files, directory)
-            metadata = FromInputFile.table_metadata(files.new_input(location))
-            return StaticTable((database, name), metadata, location, files, NoopCatalog(self.name))
-
-
-def _metadata_location(files: FileIO, directory: str) -> str:
-    """Return the current metadata file of a table in a Hadoop catalog."""
-    with files.new_input(fs.join(directory, "metadata", "version-hint.text")).open() as hint:
-        name = hint.read().decode().strip()
-    if not name.endswith(".metadata.json"):
-        name = f"v{name}.metadata.json" if name.isdecimal() else f"{name}.metadata.json"
-    return fs.join(directory, "metadata", name)
+        with translate_errors(f"opening the Iceberg table {database}.{name}", InputError):
+            try:
+                return catalog.load_table((database, name))
+            except NoSuchTableError as error:
+                table_names = [identifier[-1] for identifier in catalog.list_tables(database)]
+                raise MissingInputError(
+                    f"the catalog {self.name!r} has no Iceberg table {database}.{name}",
+                    detail=str(error) if self._type == "hadoop" else None,
+                    hint=nearest(name, table_names),
+                ) from error
 
 
 def _sqlalchemy_url(options: Mapping[str, str]) -> str:
@@ -424,7 +396,7 @@ class TableLoader:
 
     @staticmethod
     def from_hadoop_table(location: str, hadoop_conf: object = None) -> TableLoader:
-        """Create a loader for a read-only table that is identified by its directory.
+        """Create a loader for a table that is identified by its directory.
 
         Args:
             location: The path or URI of the table's directory.

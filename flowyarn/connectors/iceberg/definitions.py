@@ -32,8 +32,8 @@ _NEW: Final = {
 
 
 def is_missing(loader: TableLoader) -> bool:
-    """Return whether a table does not exist. Always False for a read-only Hadoop catalog."""
-    if loader.catalog.is_directory:
+    """Return whether a table does not exist. Always False for a read-only catalog."""
+    if loader.catalog.is_read_only:
         return False
     catalog = loader.catalog.load()
     with translate_errors(f"looking up {loader}", SqlError):

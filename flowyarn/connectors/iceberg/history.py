@@ -147,7 +147,7 @@ class Snapshots(TableHistory):
 
     def since(self, seen: int | str | None) -> IncrementalScanResult:
         with translate_errors(f"reading {self._loader}", InputError):
-            if self._table is None or self._loader.catalog.is_directory:
+            if self._table is None:
                 self._table = self._loader.load()
             else:  # reuse the catalog client; `refresh` would reject a replaced table
                 self._table = self._table.catalog.load_table(self._table.name())

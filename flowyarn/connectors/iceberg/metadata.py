@@ -1,4 +1,4 @@
-"""Reading and updating of table metadata files, for Hive Metastore and JDBC catalogs.
+"""Reading and updating of table metadata files, for all catalogs except REST.
 
 A metadata file lists all snapshots. For each commit, pyiceberg would parse the file twice and copy
 every snapshot. With 1,000 snapshots, that takes ten times as long as the rest of the commit.
@@ -15,8 +15,8 @@ from typing import Any
 
 from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.io import FileIO
-from pyiceberg.serializers import Compressor, FromByteStream
-from pyiceberg.table import StagedTable, Table
+from pyiceberg.serializers import Compressor, FromByteStream, GzipCompressor
+from pyiceberg.table import CommitTableResponse, StagedTable, Table
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.update import (
     RemoveSnapshotsUpdate,
@@ -26,7 +26,7 @@ from pyiceberg.table.update import (
     _update_table_metadata_log,
 )
 
-from flowyarn.connectors.iceberg.ownership import metadata_file_name
+from flowyarn.connectors.iceberg.ownership import metadata_file_name, metadata_version
 from flowyarn.connectors.iceberg.untrusted_metadata import (
     GuardedCatalog,
     GuardedTable,
@@ -65,17 +65,24 @@ class MetadataFiles(GuardedCatalog, MetastoreCatalog):
         for requirement in requirements:
             requirement.validate(current_table.metadata)
         metadata = _updated(current_table, updates)
-        version = self._parse_metadata_version(current_table.metadata_location) + 1
+        version = metadata_version(current_table.metadata_location) + 1
         name = metadata_file_name(metadata.table_uuid, version)
         location = location_provider(metadata).new_metadata_location(name)
         files = self._load_file_io(metadata.properties, location)
         return StagedTable(table_identifier, metadata, location, files, self)
 
 
+def commit_response(table: Table) -> CommitTableResponse:
+    """Return the response to a commit that has resulted in `table`."""
+    location = {"metadata-location": table.metadata_location}
+    return CommitTableResponse(metadata=table.metadata, **location)
+
+
 @lru_cache(maxsize=2)
 def _parse(location: str, content: bytes) -> TableMetadata:
     """Parse a metadata file. Cached, because one query opens its table's catalog several times."""
-    compressor = Compressor.get_compressor(location)
+    is_legacy_gzip = location.endswith(".gz")
+    compressor = GzipCompressor() if is_legacy_gzip else Compressor.get_compressor(location)
     return FromByteStream.table_metadata(BytesIO(content), compression=compressor)
 
 

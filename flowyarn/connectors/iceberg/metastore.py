@@ -29,7 +29,7 @@ from pyiceberg.table import CommitTableResponse, StagedTable, Table
 
 from flowyarn.connectors.hive.types import hive_type
 from flowyarn.connectors.iceberg.append import INTERNAL_PROPERTIES
-from flowyarn.connectors.iceberg.metadata import MetadataFiles
+from flowyarn.connectors.iceberg.metadata import MetadataFiles, commit_response
 from flowyarn.errors import ProgramError, SqlError
 from flowyarn.hadoop.metastore.client import (
     AlreadyExistsError,
@@ -133,7 +133,7 @@ class _MetastoreTables(MetadataFiles):
             current = None if hive_table is None else self._loaded(hive_table)
             staged = self._update_and_stage_table(current, table.name(), requirements, updates)
             if current is not None and staged.metadata == current.metadata:
-                return _commit_response(current)
+                return commit_response(current)
             self._write_metadata(staged.metadata, staged.io, staged.metadata_location)
             if hive_table is None or current is None:
                 self._register(staged)
@@ -148,7 +148,7 @@ class _MetastoreTables(MetadataFiles):
                     self._clear_columns(database, name)
                     lock.check()
                     self._replace(hive_table, current.metadata_location)
-        return _commit_response(staged)
+        return commit_response(staged)
 
     @contextmanager
     def _locked(self, database: str, name: str) -> Iterator[TableLock]:
@@ -276,11 +276,6 @@ class _MetastoreTables(MetadataFiles):
     create_view = load_view = register_view = drop_view = update_namespace_properties = (
         _raise_unsupported
     )
-
-
-def _commit_response(table: Table) -> CommitTableResponse:
-    location = {"metadata-location": table.metadata_location}
-    return CommitTableResponse(metadata=table.metadata, **location)
 
 
 def _is_iceberg(table: HiveTable) -> bool:

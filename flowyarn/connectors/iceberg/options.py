@@ -32,13 +32,13 @@ DATABASE: ConfigOption[str] = ConfigOption(
 TABLE: ConfigOption[str | None] = ConfigOption(
     "catalog-table",
     description="Name of the table in the Iceberg catalog. By default, the name of the SQL table "
-    "is used. A missing table is created on first use, except in a `hadoop` catalog.",
+    "is used. A missing table is created on first use.",
 )
 _CATALOG_TYPE: ConfigOption[str | None] = ConfigOption(
     "catalog-type",
     choices=CATALOG_TYPES,
-    description="Type of the catalog. Defaults to `hive` unless `catalog-impl` is set. Tables in "
-    "a `hadoop` catalog are read-only.",
+    description="Type of the catalog. Defaults to `hive` unless `catalog-impl` is set. A `hadoop` "
+    "catalog in an object store is read-only.",
 )
 _CATALOG_IMPL: ConfigOption[str | None] = ConfigOption(
     "catalog-impl",

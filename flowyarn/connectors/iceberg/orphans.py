@@ -15,12 +15,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import chain
 
-from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.table import Table, TableProperties
 from pyiceberg.utils.properties import property_as_bool
 
 from flowyarn.connectors.iceberg import expiry
-from flowyarn.connectors.iceberg.ownership import Owner, uuid_digits
+from flowyarn.connectors.iceberg.ownership import Owner, metadata_version, uuid_digits
 from flowyarn.connectors.iceberg.scan import ancestors
 from flowyarn.io import filesystems as fs
 
@@ -75,16 +74,15 @@ def _unused_manifests(table: Table, names: Sequence[str]) -> set[str]:
 
 def _unused_versions(table: Table, names: Sequence[str]) -> list[str]:
     """Return the table metadata files among `names` that lost to another commit or are outdated."""
-    version_of = MetastoreCatalog._parse_metadata_version
     used = {_name(entry.metadata_file) for entry in table.metadata.metadata_log}
     used.add(_name(table.metadata_location))
-    versions, current = set(map(version_of, used)), version_of(table.metadata_location)
+    versions, current = set(map(metadata_version, used)), metadata_version(table.metadata_location)
     key = TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED
     deletes_old = property_as_bool(table.properties, key, False)
     return [
         name
         for name in names
         if name not in used
-        and version_of(name) <= current
-        and (deletes_old or version_of(name) in versions)
+        and metadata_version(name) <= current
+        and (deletes_old or metadata_version(name) in versions)
     ]

@@ -19,6 +19,7 @@ from uuid import UUID, uuid4
 #: The checkpoint ID in the names of files whose actual checkpoint ID does not fit.
 _OVERFLOW: Final = 16**10 - 1
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_VERSIONED: Final = re.compile(r"(?:v(\d+)|(\d+)-[\w-]{36})(?:\.\w+)?\.metadata\.json(?:\.gz)?")
 _SINK_ID: Final[ContextVar[str]] = ContextVar("sink_id", default="")
 
 
@@ -58,6 +59,16 @@ def committing_as(sink_id: str) -> Iterator[None]:
         yield
     finally:
         _SINK_ID.reset(token)
+
+
+def metadata_version(path: str) -> int:
+    """Return the version in the name of a table metadata file, or -1 if it has none.
+
+    >>> metadata_version("t/metadata/v7.metadata.json"), metadata_version("version-hint.text")
+    (7, -1)
+    """
+    match = _VERSIONED.fullmatch(path.rpartition("/")[2])
+    return int(match[1] or match[2]) if match else -1
 
 
 def metadata_file_name(table_uuid: UUID, version: int) -> str:

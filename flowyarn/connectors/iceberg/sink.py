@@ -276,8 +276,10 @@ def _check_writable(table: Table, loader: TableLoader, properties: Mapping[str, 
     Retention.of(table.properties, str(loader))
     min_input_files(table.properties, str(loader))
     reason = None
-    if loader.catalog.is_directory:
-        reason = "is read-only, because a hadoop catalog tracks the current version in a file"
+    if loader.catalog.is_read_only:
+        reason = (
+            "is read-only, because a hadoop catalog in an object store cannot commit atomically"
+        )
         hint = "use a catalog of type hive, rest or jdbc, or a Delta table"
     elif table.format_version > _FORMAT_MAX:
         reason = f"uses format version {table.format_version}, which pyiceberg cannot write"

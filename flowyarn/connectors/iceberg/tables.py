@@ -18,7 +18,6 @@ from flowyarn.connectors.iceberg.metadata_connector import (
 )
 from flowyarn.connectors.iceberg.options import CATALOG_OPTIONS, UNSUPPORTED_CATALOG_OPTIONS
 from flowyarn.errors import InputError, SqlError
-from flowyarn.io import filesystems as fs
 from flowyarn.table.alternatives import reject_glue_catalog
 from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.connector_options import all_options, check_option_keys
@@ -59,33 +58,17 @@ class IcebergCatalogBackend(WritableCatalogBackend):
 
     @cached_property
     def _catalog(self) -> Catalog:
-        if self._loader.is_directory:
-            raise SqlError(
-                f"the catalog {self._loader.name!r} is of type hadoop, which is read-only",
-                hint="use a catalog of type hive, rest or jdbc to make changes",
-            )
         return self._loader.load()
 
     def databases(self) -> list[str]:
-        if self._loader.is_directory:
-            names = self._directories()
-        else:
-            with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
-                names = [".".join(namespace) for namespace in self._catalog.list_namespaces()]
+        with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
+            names = [".".join(namespace) for namespace in self._catalog.list_namespaces()]
         return [
             self._default,
             *sorted([namespace for namespace in names if namespace != self._default]),
         ]
 
-    def _directories(self, *below: str) -> list[str]:
-        directory = fs.join(self._loader.options["warehouse"], *below)
-        with fs.s3_settings(self._loader._s3):
-            names = fs.names(directory)
-            return sorted([name for name in names if fs.is_directory(fs.join(directory, name))])
-
     def tables(self, database: str) -> list[str]:
-        if self._loader.is_directory:
-            return self._directories(database)
         with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
             if not self._catalog.namespace_exists(database):
                 return []

@@ -11,6 +11,7 @@ import pytest
 from moto.server import ThreadedMotoServer
 from ports import free_port
 
+from flowyarn.errors import FlowyarnError
 from flowyarn.table import EnvironmentSettings, TableEnvironment
 
 pytestmark = [
@@ -68,3 +69,6 @@ def test_catalog_accesses_all_files_with_its_s3_options(s3: Any, tmp_path: Path)
     s3.put_object(Bucket="lake", Key=f"{directory}/version-hint.text", Body=name.encode())
     tables.execute_sql(f"CREATE CATALOG tree WITH ({options}, 'catalog-type' = 'hadoop')")
     assert rows("SELECT * FROM tree.sales.t") == [(1, "a"), (2, "b")]
+    for statement in ("INSERT INTO tree.sales.t VALUES (3, 'c')", "DROP TABLE tree.sales.t"):
+        with pytest.raises(FlowyarnError, match="read-only, because .*an object store"):
+            tables.execute_sql(statement)

@@ -196,7 +196,7 @@ class IcebergTables(Tables):
         self._java = java
 
     def options(self, place: str) -> dict[str, str]:
-        # Java creates tables in a `hadoop` catalog, which flowyarn only reads.
+        # Java creates tables in a `hadoop` catalog.
         catalog = {"catalog-type": "jdbc", "uri": f"jdbc:sqlite:{place}/catalog.db"}
         if Path(place, "matrix", "t", "metadata", "version-hint.text").exists():
             catalog = {"catalog-type": "hadoop"}

@@ -200,6 +200,7 @@ class _Sinks:
 
     def __init__(self, session: _Session, metastore: MetastoreServer) -> None:
         self._session = session
+        self.interrupted_compactions: set[str] = set()
         self._url = url = session.user.new_url()
         database = metastore.new_database(metastore.directory / "data" / "warehouse")
         register(metastore.client, database, "totals", storage("parquet", f"{url}/hive", _COLUMNS))
@@ -230,8 +231,12 @@ class _Sinks:
         paths = self._session.files(f"{self._url}/{name}")
         return [path for path in paths if not re.search("/(metadata|_delta_log)/|/_SUCCESS", path)]
 
-    def check(self, rows: Counter[tuple[int, ...]]) -> None:
-        """Compare the tables with `rows`, and look for files that no commit refers to."""
+    def check(self, rows: Counter[tuple[int, ...]], *, lost_job_manager: bool) -> None:
+        """Compare the tables with `rows`, and look for files that no commit refers to.
+
+        The loss of the JobManager can interrupt a Delta compaction, whose files `deltalake` names.
+        The sink cannot tell them from another writer's, so it leaves them.
+        """
         read = self._session.hadoop.filesystem.cat_file
         for name in ("files", "hive"):
             paths = self._data_files(name)
@@ -249,7 +254,10 @@ class _Sinks:
         commits = [p for p in self._session.files(f"{self._url}/delta") if p.endswith(".json")]
         actions = [json.loads(line) for path in commits for line in read(path).splitlines()]
         added = {action["add"]["path"] for action in actions if "add" in action}
-        assert {path.partition("/delta/")[2] for path in self._data_files("delta")} <= added
+        unused = {path.partition("/delta/")[2] for path in self._data_files("delta")} - added
+        if lost_job_manager:
+            self.interrupted_compactions |= {name for name in unused if re.match(r"\.?part-", name)}
+        assert unused == self.interrupted_compactions
 
 
 def _shared_file(directory: Path) -> Path:
@@ -362,7 +370,7 @@ def test_four_sinks_are_exact_after_kills_and_preemptions(
         assert client.returncode == 0, f"run {run}, {fault}: {output[1]}"
         rows = Counter((k, sum(range(k, _ROWS, _KEYS)), run) for k in range(_KEYS))
         visible = (visible if verb == "INTO" else Counter()) + rows
-        sinks.check(visible)
+        sinks.check(visible, lost_job_manager=fault == "master")
         await_condition(lambda: not session.shuffle_directories())
         session.reconnect()
         job = session.newest_job()
@@ -377,4 +385,5 @@ def test_four_sinks_are_exact_after_kills_and_preemptions(
             job["duration"],
             "ms",
         )
+    print("files of interrupted compactions:", len(sinks.interrupted_compactions))
     assert all(retries.values()), f"a kind of fault never hit a running job: {retries}"

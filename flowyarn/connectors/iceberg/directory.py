@@ -11,8 +11,9 @@ This module requires pyiceberg, so it is imported only when a catalog is opened.
 from __future__ import annotations
 
 import logging
-from itertools import count
+import re
 from typing import Any, Final, NoReturn
+from urllib.parse import unquote, urlsplit
 from uuid import uuid4
 
 from pyiceberg.exceptions import (
@@ -35,6 +36,9 @@ from flowyarn.io import filesystems as fs
 logger = logging.getLogger(__name__)
 
 _HINT: Final = "version-hint.text"
+_OTHER_CATALOG: Final = "use a catalog of type hive, rest or jdbc"
+#: The name of the metadata file of a table that is being created.
+_NEW_FILE: Final = re.compile(r"[0-9a-f-]{36}(\.gz)?\.metadata\.json")
 _PLAIN, _GZIP, _LEGACY_GZIP = ".metadata.json", ".gz.metadata.json", ".metadata.json.gz"
 
 
@@ -44,18 +48,38 @@ class DirectoryTables(MetadataFiles):
     def _path(self, *names: str) -> str:
         """Return the directory of a database or table, which is always inside the warehouse."""
         for name in names:
-            if name in ("", ".", "..") or "/" in name:
+            if name in ("", ".", "..") or "/" in unquote(name) or unquote(name) == "..":
                 raise ProgramError(f"{name!r} is not a valid name in a catalog of type hadoop")
         return fs.join(self.properties["warehouse"], *names)
 
-    def _check_writable(self) -> None:
+    @staticmethod
+    def identifier_to_database(identifier: Any, err: Any = ValueError) -> str:
+        """Return the name of a database, which may contain dots."""
+        return identifier if isinstance(identifier, str) else ".".join(identifier)
+
+    def _check_warehouse(self) -> None:
         warehouse = self.properties["warehouse"]
         if not fs.has_atomic_rename(warehouse):
             raise OutputTargetError(
                 f"the hadoop catalog at {warehouse} is read-only, because an object store cannot "
                 "rename a file atomically",
-                hint="use a catalog of type hive, rest or jdbc to make changes",
+                hint=_OTHER_CATALOG,
             )
+
+    def _check_own_file(self, location: str) -> None:
+        """Reject changes unless the current metadata file was written by this type of catalog."""
+        self._check_warehouse()
+        if not _name(location).startswith("v"):
+            raise OutputTargetError(
+                f"cannot change the table with the metadata file {location}: {_HINT} contains a "
+                "file name instead of a version number",
+                hint="change the table through the catalog that created it",
+            )
+
+    def check_writable(self, table: Table) -> None:
+        """Reject a table that belongs to another catalog, or whose files are elsewhere."""
+        self._check_own_file(table.metadata_location)
+        _check_layout(table.metadata, self._path(*table.name()))
 
     # ------------------------------------------------------------------------------------ tables
 
@@ -74,22 +98,27 @@ class DirectoryTables(MetadataFiles):
 
     def create_table(self, identifier: Any, schema: Any, *more: Any, **named: Any) -> Table:
         """Create a table in its directory."""
-        self._check_writable()
+        self._check_warehouse()
         staged = self._create_staged_table(identifier, schema, *more, **named)
         if self.table_exists(identifier):
-            raise TableAlreadyExistsError(f"{self._path(*staged.name())} already has a table")
+            raise TableAlreadyExistsError(f"an Iceberg table already exists in {staged.location()}")
         self._publish(staged, None)
         return self.load_table(identifier)
 
     def commit_table(self, table: Table, requirements: Any, updates: Any) -> CommitTableResponse:
         """Apply updates to the table's highest version, and publish the next version."""
-        self._check_writable()
+        self._check_warehouse()
         names = table.name()
-        current = self.load_table(names) if self._current_file(names) else None
+        directory = self._path(*names, "metadata")
+        previous = _highest_file(directory) or _current_file(directory)
+        self._last = None
+        current = None if previous is None else self.table_at(names, previous)
+        if current is not None:
+            self.check_writable(current)
         staged = self._update_and_stage_table(current, names, requirements, updates)
         if current is not None and staged.metadata == current.metadata:
             return commit_response(current)
-        staged.metadata_location = self._publish(staged, current and current.metadata_location)
+        staged.metadata_location = self._publish(staged, previous)
         return commit_response(staged)
 
     def _publish(self, staged: Table, previous: str | None) -> str:
@@ -97,40 +126,48 @@ class DirectoryTables(MetadataFiles):
 
         Raises:
             CommitFailedException: If another writer has published that version.
-            CommitStateUnknownException: If the version may have been outdated when it was written.
+            CommitStateUnknownException: See `_check_published`.
         """
-        directory = self._path(*staged.name(), "metadata")
-        _check_layout(staged.metadata, directory, previous)
-        version = 1 if previous is None else metadata_version(previous) + 1
-        suffix = _suffix(staged.metadata)
-        # The name identifies the sink, which can delete the file if this commit is interrupted.
-        temporary = fs.join(directory, _name(staged.metadata_location).replace(_PLAIN, suffix))
+        table_directory = self._path(*staged.name())
+        _check_layout(staged.metadata, table_directory)
+        if previous is None:
+            _check_unused(table_directory)
+            version, stem = 1, str(uuid4())
+        else:
+            # This name identifies the sink, which can delete the file after an interrupted commit.
+            stem = _name(staged.metadata_location).removesuffix(_PLAIN)
+            version = metadata_version(previous) + 1
+        directory, suffix = fs.join(table_directory, "metadata"), _suffix(staged.metadata)
+        temporary = fs.join(directory, stem + suffix)
         location = fs.join(directory, f"v{version}{suffix}")
         self._write_metadata(staged.metadata, staged.io, temporary)
         if not fs.rename_if_absent(temporary, location):
             fs.remove(temporary)
             raise CommitFailedException(f"another writer has created {location}")
-        # Writers delete old versions, oldest first. If this writer was paused for long, the name
-        # may have been free because its version was deleted.
-        if previous is not None and not fs.exists(previous):
-            raise CommitStateUnknownException(f"{previous} was deleted during the commit")
-        _write_hint(directory, version)
+        _check_published(location, previous)
+        _write_hint(directory, version, temporary)
         return location
 
     def drop_table(self, identifier: Any) -> None:
-        """Delete a table with its files, because only the files define the table."""
-        self._check_writable()
+        """Delete a table's `metadata` and `data` directories."""
         names = self.identifier_to_database_and_table(identifier, NoSuchTableError)
-        if self._current_file(names) is None:
-            raise NoSuchTableError(f"there is no Iceberg table in {self._path(*names)}")
+        self._check_own_file(self.load_table(names).metadata_location)
+        directory = self._path(*names)
+        if fs.absolute(fs.resolved(directory)) != fs.join(
+            fs.resolved(self._path(names[0])), names[1]
+        ):
+            raise OutputTargetError(
+                f"cannot drop the table in {directory}, which is a symbolic link",
+                hint="remove the link, or drop the table in the catalog that contains it",
+            )
         for name in ("metadata", "data"):
-            fs.remove_tree(self._path(*names, name))
-        fs.remove_if_empty(self._path(*names))
+            fs.remove_tree(fs.join(directory, name))
+        fs.remove_if_empty(directory)
 
     def rename_table(self, from_identifier: Any, to_identifier: Any) -> NoReturn:
-        """Reject the renaming, because the table's metadata contains its directory."""
+        """Raise an error, because the table's metadata stores absolute paths."""
         raise ProgramError(
-            "a catalog of type hadoop cannot rename a table, whose name is its directory",
+            "a catalog of type hadoop cannot rename tables",
             hint="copy the table with CREATE TABLE ... AS SELECT",
         )
 
@@ -138,7 +175,13 @@ class DirectoryTables(MetadataFiles):
         """Return the tables among a database's directories."""
         database = self.identifier_to_database(namespace, NoSuchNamespaceError)
         identifiers = [(database, name) for name in self._directories(database)]
-        return [names for names in identifiers if self._current_file(names)]
+        return list(filter(self._may_be_table, identifiers))
+
+    def _may_be_table(self, names: tuple[str, ...]) -> bool:
+        try:
+            return self._current_file(names) is not None
+        except FlowyarnError:  # another user's directory must not hide the remaining tables
+            return True
 
     def _get_default_warehouse_location(self, database_name: str, table_name: str) -> str:
         return self._path(database_name, table_name)
@@ -152,7 +195,7 @@ class DirectoryTables(MetadataFiles):
 
     def create_namespace(self, namespace: Any, properties: Any = None) -> None:
         """Create a database's directory."""
-        self._check_writable()
+        self._check_warehouse()
         if properties:
             raise ProgramError(
                 "a database in a catalog of type hadoop cannot have options or a comment"
@@ -163,7 +206,7 @@ class DirectoryTables(MetadataFiles):
 
     def drop_namespace(self, namespace: Any) -> None:
         """Delete a database's directory if it is empty."""
-        self._check_writable()
+        self._check_warehouse()
         self.load_namespace_properties(namespace)
         directory = self._path(self.identifier_to_database(namespace))
         fs.remove_if_empty(directory)
@@ -195,7 +238,7 @@ class DirectoryTables(MetadataFiles):
     def _raise_unsupported(self, *arguments: Any, **named: Any) -> NoReturn:
         raise ProgramError(
             "a catalog of type hadoop cannot store views, alter databases or register tables",
-            hint="use a catalog of type hive, rest or jdbc",
+            hint=_OTHER_CATALOG,
         )
 
     create_view = load_view = register_view = drop_view = _raise_unsupported
@@ -209,20 +252,51 @@ def _name(path: str) -> str:
 def _current_file(directory: str) -> str | None:
     """Return the metadata file with the highest version, or None if there is no table."""
     hint = _read_hint(directory)
-    if hint and not hint.isdecimal():  # some tools store the name of a metadata file
-        return fs.join(directory, hint if hint.endswith(_PLAIN) else hint + _PLAIN)
-    current = _file_of(directory, int(hint)) if hint else None
+    if hint.isdecimal():
+        current = _file_of(directory, int(hint))
+    else:  # some tools store the name of a metadata file
+        path = fs.join(directory, hint.removesuffix(_PLAIN) + _PLAIN)
+        if re.fullmatch(r"[\w.-]+", hint) and fs.exists(path):
+            return path
+        current = None
     if current is None:
-        names = [name for name in fs.names(directory) if name.startswith("v")]
-        highest = max(map(metadata_version, names), default=-1)
-        current = _file_of(directory, highest)
-    if current is not None:
-        for version in count(metadata_version(current) + 1):
-            following = _file_of(directory, version)
-            if following is None:
-                break
-            current = following
+        return _highest_file(directory)
+    while following := _file_of(directory, metadata_version(current) + 1):
+        current = following
     return current
+
+
+def _versions(directory: str) -> dict[str, int]:
+    """Return the version of each published metadata file, by name."""
+    names = fs.names(directory) if fs.is_directory(directory) else []
+    versions = {name: metadata_version(name) for name in names if name.startswith("v")}
+    return {name: version for name, version in versions.items() if version >= 0}
+
+
+def _highest_file(directory: str) -> str | None:
+    """Return the highest version in the listing, which is right even if the versions have gaps."""
+    versions = _versions(directory)
+    return fs.join(directory, max(versions, key=versions.__getitem__)) if versions else None
+
+
+def _check_published(location: str, previous: str | None) -> None:
+    """Check that a new metadata file is the only successor of `previous`.
+
+    Its name may have been free for other reasons. Other writers may have deleted that version while
+    this writer was paused, or have dropped the table or changed its compression codec.
+
+    Raises:
+        CommitFailedException: If the file does not continue the table. The file is deleted.
+        CommitStateUnknownException: If a higher version exists, which may or may not include it.
+    """
+    directory, _, name = location.rpartition("/")
+    others, version = _versions(directory), metadata_version(name)
+    others.pop(name, None)
+    if max(others.values(), default=0) > version:
+        raise CommitStateUnknownException(f"{location} was replaced during the commit")
+    if version in others.values() or (previous is not None and _name(previous) not in others):
+        fs.remove(location)
+        raise CommitFailedException(f"another writer has changed {directory}")
 
 
 def _file_of(directory: str, version: int) -> str | None:
@@ -239,9 +313,8 @@ def _read_hint(directory: str) -> str:
         return ""
 
 
-def _write_hint(directory: str, version: int) -> None:
+def _write_hint(directory: str, version: int, temporary: str) -> None:
     """Replace the version hint. An error is only logged, because the commit has succeeded."""
-    temporary = fs.join(directory, f"{uuid4()}-version-hint.temp")
     try:
         with fs.create(temporary) as file, fs.writing(temporary):
             fs.write_all(file, str(version).encode())
@@ -253,20 +326,40 @@ def _write_hint(directory: str, version: int) -> None:
 
 
 def _suffix(metadata: TableMetadata) -> str:
-    """Return the suffix that all writers use, so that their names for a version collide."""
+    """Return the metadata file suffix for the table's compression codec."""
     codec = metadata.properties.get("write.metadata.compression-codec", "none")
     return _GZIP if codec.lower() == "gzip" else _PLAIN
 
 
-def _check_layout(metadata: TableMetadata, directory: str, previous: str | None) -> None:
-    """Reject a commit that Iceberg's Java library would not find or would reject."""
+def _check_layout(metadata: TableMetadata, directory: str) -> None:
+    """Reject a table whose new files would not be in its directory."""
     if "write.metadata.path" in metadata.properties:
         raise OutputTargetError(
             "a table in a catalog of type hadoop cannot have the property 'write.metadata.path'",
-            hint="remove the property, or use a catalog of type hive, rest or jdbc",
+            hint=f"remove the property, or {_OTHER_CATALOG}",
         )
-    if previous is not None and not _name(previous).startswith("v"):
+    if not _is_same_directory(metadata.location, directory):
         raise OutputTargetError(
-            f"cannot write to the table in {directory}, whose version hint names a file",
-            hint="write to the table through the catalog that has created it",
+            f"cannot write to the table in {directory}, whose files are in {metadata.location}",
+            detail="a commit to a copied or moved table could delete the original's files",
+            hint="copy the table with CREATE TABLE ... AS SELECT",
+        )
+
+
+def _is_same_directory(*urls: str) -> bool:
+    """Compare URLs, which may omit the default file system's scheme, host or port."""
+    hosts = {urlsplit(url).hostname for url in urls} - {None, "localhost"}
+    paths = {fs.without_authority(fs.resolved(url)).rstrip("/") for url in urls}
+    return len(hosts) <= 1 and len(paths) == 1
+
+
+def _check_unused(directory: str) -> None:
+    """Reject the directory of a new table if it has files, because DROP TABLE would delete them."""
+    metadata = fs.names(fs.join(directory, "metadata"))
+    if _highest_file(fs.join(directory, "metadata")):
+        raise CommitFailedException(f"another writer has created a table in {directory}")
+    if fs.names(fs.join(directory, "data")) or not all(map(_NEW_FILE.fullmatch, metadata)):
+        raise OutputTargetError(
+            f"cannot create a table in {directory}, which already has files",
+            hint="choose another table name, or move the files",
         )

@@ -270,18 +270,15 @@ def _check_writable(table: Table, loader: TableLoader, properties: Mapping[str, 
         ConfigurationError: If a snapshot expiry or compaction property is invalid.
     """
     from flowyarn.connectors.iceberg.expiry import Retention
-    from flowyarn.connectors.iceberg.untrusted_metadata import check_writable
+    from flowyarn.connectors.iceberg.untrusted_metadata import GuardedTable, check_writable
 
     check_writable(properties)
+    if isinstance(table, GuardedTable):
+        table.check_writable()
     Retention.of(table.properties, str(loader))
     min_input_files(table.properties, str(loader))
     reason = None
-    if loader.catalog.is_read_only:
-        reason = (
-            "is read-only, because a hadoop catalog in an object store cannot commit atomically"
-        )
-        hint = "use a catalog of type hive, rest or jdbc, or a Delta table"
-    elif table.format_version > _FORMAT_MAX:
+    if table.format_version > _FORMAT_MAX:
         reason = f"uses format version {table.format_version}, which pyiceberg cannot write"
         hint = "create it with 'format-version' = '2'"
     elif properties.get("write.format.default", "parquet").lower() != "parquet":

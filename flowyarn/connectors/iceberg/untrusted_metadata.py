@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from pyiceberg.catalog import Catalog
 from pyiceberg.io import FileIO, InputFile, OutputFile
@@ -67,6 +67,9 @@ class GuardedCatalog(Catalog):
 
     s3: Mapping[str, Any] = {}
 
+    def check_writable(self, table: Table) -> None:
+        """Raise `OutputTargetError` if this catalog can only read the table."""
+
     def _load_file_io(self, properties: Any = None, location: str | None = None) -> FileIO:
         return FileSystems(s3=self.s3)
 
@@ -88,12 +91,18 @@ class GuardedTable(Table):
         files = _TableFiles(metadata, catalog.s3)
         super().__init__(names, metadata, metadata_location, files, catalog, config or {})
 
+    def check_writable(self) -> None:
+        """Raise `OutputTargetError` if the table's catalog can only read the table."""
+        cast(GuardedCatalog, self.catalog).check_writable(self)
+
     def location_provider(self) -> LocationProvider:
         """Return pyiceberg's built-in provider of paths for new files.
 
         Raises:
-            OutputTargetError: If a table property names a Python class, such as a custom provider.
+            OutputTargetError: If a table property names a Python class, such as a custom provider,
+                or the catalog can only read the table.
         """
+        self.check_writable()
         return location_provider(self.metadata)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -71,9 +72,13 @@ def test_sql_creates_changes_and_drops_a_table(tables: TableEnvironment, tmp_pat
 @pytest.mark.parametrize(
     ("statement", "message"),
     [
-        ("ALTER TABLE t RENAME TO u", "cannot rename a table"),
+        ("ALTER TABLE t RENAME TO u", "cannot rename tables"),
         ("ALTER TABLE t SET ('write.metadata.path' = '/elsewhere')", "write.metadata.path"),
         ("CREATE TABLE `../u` (id INT)", "not a valid name"),
+        ("CREATE TABLE `..%2Fu` (id INT)", "not a valid name"),
+        ("CREATE TABLE raw AS SELECT 1 AS id", "already has files"),
+        ("INSERT INTO `copy` VALUES (1)", "whose files are in"),
+        ("DROP TABLE link", "symbolic link"),
         ("CREATE DATABASE d WITH ('owner' = 'me')", "cannot have options"),
         ("DROP DATABASE other CASCADE", "is not empty"),
     ],
@@ -83,6 +88,10 @@ def test_rejected_statement_changes_no_file(
 ) -> None:
     tables.execute_sql("CREATE TABLE t (id INT)")
     (tmp_path / "lake" / "other" / "reports").mkdir(parents=True)
+    database = tmp_path / "lake" / "sales"
+    fs.create(f"{database}/raw/data/orders.csv").close()
+    shutil.copytree(database / "t", database / "copy")
+    (database / "link").symlink_to(database / "t")
     before = sorted(tmp_path.rglob("*"))
     with pytest.raises(FlowyarnError, match=message):
         tables.execute_sql(statement)
@@ -90,7 +99,7 @@ def test_rejected_statement_changes_no_file(
 
 
 @pytest.mark.parametrize("codec", ["none", "gzip"])
-@pytest.mark.parametrize("hint", [None, "", "1", "3", "99"])
+@pytest.mark.parametrize("hint", [None, "", "junk", "1", "3", "99"])
 def test_wrong_version_hint_loses_no_commit(tmp_path: Path, hint: str | None, codec: str) -> None:
     properties = {
         "write.metadata.compression-codec": codec,
@@ -117,7 +126,10 @@ def test_concurrent_sinks_commit_each_file_once(tmp_path: Path) -> None:
     assert ids(loader) == sorted([*range(1, 9)] * 2)
 
 
-def test_paused_commit_is_not_lost_when_its_version_was_deleted(tmp_path: Path) -> None:
+@pytest.mark.parametrize("keeps_first", [False, True])
+def test_paused_commit_is_not_lost_when_its_version_was_deleted(
+    tmp_path: Path, keeps_first: bool
+) -> None:
     properties = {
         "write.metadata.delete-after-commit.enabled": "true",
         "write.metadata.previous-versions-max": "1",
@@ -126,8 +138,12 @@ def test_paused_commit_is_not_lost_when_its_version_was_deleted(tmp_path: Path) 
 
     def rename_after_other_commits(source: str, target: str) -> bool:
         pause.stop()
+        first = tmp_path / "sales" / "orders" / "metadata" / "v1.metadata.json"
+        content = first.read_bytes()
         for number in (1, 2, 3, 4):
             commit(loader, "b2-0f", number)
+        if keeps_first:  # as if a writer was killed before it could delete the file
+            first.write_bytes(content)
         return rename(source, target)
 
     committer, file = IcebergCommitter(loader), data_file(loader, "a1-0f", 9)

@@ -22,7 +22,7 @@ pytestmark = [
 
 
 @pytest.mark.parametrize("codec", ["none", "gzip"])
-def test_commits_beside_a_java_writer_lose_no_rows(
+def test_commits_concurrent_with_a_java_writer_lose_no_rows(
     hadoop: Hadoop, monkeypatch: pytest.MonkeyPatch, codec: str
 ) -> None:
     monkeypatch.setenv("HADOOP_CONF_DIR", str(hadoop.conf_dir))

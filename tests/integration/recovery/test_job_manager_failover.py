@@ -117,7 +117,7 @@ class HaltingSink(FileSink):
 
 
 @pytest.mark.extended
-def test_batch_job_commits_results_exactly_once(
+def test_pipelined_batch_job_commits_results_exactly_once(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """Kills the TaskManager, then the JobManager, then the next JobManager during the commit."""
@@ -125,6 +125,7 @@ def test_batch_job_commits_results_exactly_once(
     cluster = start_cluster(task_managers=2, slots=1, options=options)
     out = tmp_path / "out"
     env = cluster.environment()
+    env.configure(Configuration({"execution.batch-shuffle-mode": "ALL_EXCHANGES_PIPELINED"}))
     env.set_runtime_mode(RuntimeExecutionMode.BATCH)
     numbers = env.generate_sequence(0, NUMBERS - 1).map(
         throttled(tmp_path / "release"), output_type=Types.LONG()

@@ -191,6 +191,8 @@ def test_full_quota_fails_the_job_with_a_clear_error(session: _Session) -> None:
     await_condition(lambda: not session.shuffle_directories())
 
 
+#: Matches the files of Iceberg's and Delta's compactions, which sink tasks never write.
+_COMPACTED = re.compile(r"/data/compaction/|^\.?part-")
 _ROWS, _KEYS = 240_000, 6_000
 _COLUMNS = [("k", "bigint"), ("total", "bigint"), ("run", "int")]
 
@@ -234,8 +236,8 @@ class _Sinks:
     def check(self, rows: Counter[tuple[int, ...]], *, lost_job_manager: bool) -> None:
         """Compare the tables with `rows`, and look for files that no commit refers to.
 
-        The loss of the JobManager can interrupt a Delta compaction, whose files `deltalake` names.
-        The sink cannot tell them from another writer's, so it leaves them.
+        The loss of the JobManager can interrupt the compaction that follows a commit. Its files
+        remain until the next compaction of an Iceberg table, or VACUUM of a Delta table.
         """
         read = self._session.hadoop.filesystem.cat_file
         for name in ("files", "hive"):
@@ -247,17 +249,17 @@ class _Sinks:
         iceberg = self._iceberg.load()
         assert _counted(iceberg.scan().to_arrow()) == rows
         history = iceberg.inspect.all_data_files()["file_path"].to_pylist()
-        assert set(self._data_files("iceberg")) <= {urlsplit(url).path for url in history}
+        unused = set(self._data_files("iceberg")) - {urlsplit(url).path for url in history}
 
         reader = QueryBuilder().register("t", DeltaTable(f"{self._url}/delta"))
         assert _counted(pa.table(reader.execute("SELECT * FROM t").read_all())) == rows
         commits = [p for p in self._session.files(f"{self._url}/delta") if p.endswith(".json")]
         actions = [json.loads(line) for path in commits for line in read(path).splitlines()]
         added = {action["add"]["path"] for action in actions if "add" in action}
-        unused = {path.partition("/delta/")[2] for path in self._data_files("delta")} - added
+        unused |= {path.partition("/delta/")[2] for path in self._data_files("delta")} - added
         if lost_job_manager:
-            self.interrupted_compactions |= {name for name in unused if re.match(r"\.?part-", name)}
-        assert unused == self.interrupted_compactions
+            self.interrupted_compactions |= set(filter(_COMPACTED.search, unused))
+        assert unused <= self.interrupted_compactions
 
 
 def _shared_file(directory: Path) -> Path:

@@ -37,7 +37,8 @@ from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
 pytestmark = pytest.mark.extended
 
-RUNS = int(os.environ.get("FLOW_TEST_BATCH_RUNS", "30"))
+#: Three of every four runs lose a TaskManager, and the fourth loses the JobManager.
+RUNS = int(os.environ.get("FLOW_TEST_BATCH_RUNS", "40"))
 _SUPERUSER = {"HADOOP_USER_NAME": None, "USER": None}
 _JOB_MANAGER = "flowyarn_engine.entrypoint.yarn.job_manager"
 _TASK_MANAGER = "flowyarn_engine.entrypoint.yarn.task_manager"

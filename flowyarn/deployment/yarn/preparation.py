@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import threading
+import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
@@ -45,8 +46,9 @@ from flowyarn.system.clock import SystemClock
 
 T = TypeVar("T")
 
-#: Seconds that `Preparation.close` waits for each background thread to end.
-CLOSE_TIMEOUT_S = 5.0
+#: Seconds that `Preparation.close` waits for the background threads to end. It must exceed the time
+#: in which all their requests to an unavailable NameNode fail, including the retries.
+CLOSE_TIMEOUT_S = 30.0
 #: The retention time for the results of terminated jobs, in milliseconds (one week).
 RESULT_RETENTION_MS = 7 * 86_400_000
 
@@ -94,14 +96,14 @@ class Preparation:
     def close(self) -> None:
         """Stop the helper JVM, abort the background threads and wait for them to end.
 
-        The wait is limited to `CLOSE_TIMEOUT_S` per thread. It is necessary because the process
-        crashes if a thread is inside the HDFS library when the interpreter exits. This method is
-        idempotent.
+        The wait is limited to `CLOSE_TIMEOUT_S`. It is necessary because the process crashes if a
+        thread returns from the HDFS library while the interpreter exits. This method is idempotent.
         """
         self._aborted = True
         self.driver.close()
-        for thread in self._threads:
-            thread.join(CLOSE_TIMEOUT_S)
+        deadline_s = time.monotonic() + CLOSE_TIMEOUT_S
+        while self._threads:
+            self._threads.pop().join(max(0, deadline_s - time.monotonic()))
 
     def has_environment_of(self, configuration: Mapping[str, str]) -> bool:
         """Return whether `configuration` selects the Python environment that is being prepared."""

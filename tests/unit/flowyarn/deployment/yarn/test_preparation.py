@@ -1,6 +1,7 @@
 import os
 import signal
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,8 @@ from flowyarn.deployment.yarn.cluster_descriptor import Payload, YarnClusterDesc
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.skein_client import SkeinDriver
-from flowyarn.errors import NoResourceError
+from flowyarn.errors import ClusterUnreachableError, NoResourceError
+from flowyarn.hadoop.hdfs import filesystem
 
 VALUES = {"yarn.application.queue": "root"}
 
@@ -62,6 +64,21 @@ def test_failure_before_submission_stops_the_background_upload_of_the_environmen
     with pytest.raises(NoResourceError, match="cannot allocate a container of 9999 MiB"):
         YarnClusterDescriptor({**VALUES, "taskmanager.memory.process.size": "9999m"})
     assert ended == ["upload"]
+
+
+@pytest.mark.slow
+def test_close_waits_until_a_request_to_an_unreachable_name_node_has_failed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def ship(*_: object) -> None:
+        for _attempt in range(2):  # as long as two requests that take turns
+            with suppress(ClusterUnreachableError):
+                filesystem("hdfs://127.0.0.1:1").info("/")
+
+    monkeypatch.setattr(preparation, "ship_environment", ship)
+    prepared = Preparation(VALUES)
+    prepared.close()
+    assert prepared.environment.done()
 
 
 def test_early_preparation_is_replaced_if_the_program_selects_another_environment() -> None:

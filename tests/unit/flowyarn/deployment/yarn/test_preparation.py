@@ -1,7 +1,6 @@
 import os
 import signal
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -70,15 +69,11 @@ def test_failure_before_submission_stops_the_background_upload_of_the_environmen
 def test_close_waits_until_a_request_to_an_unreachable_name_node_has_failed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def ship(*_: object) -> None:
-        for _attempt in range(2):  # as long as two requests that take turns
-            with suppress(ClusterUnreachableError):
-                filesystem("hdfs://127.0.0.1:1").info("/")
-
-    monkeypatch.setattr(preparation, "ship_environment", ship)
+    unreachable = filesystem("hdfs://127.0.0.1:1")
+    monkeypatch.setattr(preparation, "ship_environment", lambda *_: unreachable.info("/"))
     prepared = Preparation(VALUES)
     prepared.close()
-    assert prepared.environment.done()
+    assert isinstance(prepared.environment.exception(timeout=0), ClusterUnreachableError)
 
 
 def test_early_preparation_is_replaced_if_the_program_selects_another_environment() -> None:

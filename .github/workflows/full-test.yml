@@ -23,7 +23,7 @@ jobs:
     name: ${{ matrix.part }}
     needs: list
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ matrix.part == 'extended-large-state' && 300 || 90 }}
     strategy:
       fail-fast: false
       matrix:

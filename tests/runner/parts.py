@@ -1,4 +1,7 @@
-"""The parts of the full test run. Each part must take less than an hour on two cores."""
+"""The parts of the full test run.
+
+Each part except `extended-large-state` must take less than an hour on two cores.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,8 @@ class Part:
 EXTENDED_PATHS = {
     "extended-unit": ["tests/unit", "tests/sim", "tests/parity"],
     "extended-runtime": ["tests/integration"],
+    # A single test of this file can take more than two hours.
+    "extended-large-state": ["tests/integration/recovery/test_bounded_memory.py"],
     "extended-sql": [
         "tests/integration/conformance",
         "tests/integration/models",

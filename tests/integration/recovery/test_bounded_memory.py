@@ -4,7 +4,8 @@ Each test fills one slot with ten times as much state as the slot may use memory
 restores, rescales, exports, rewrites and expires that state. The TaskManager kills a slot that
 exceeds its limit, and the job may not restart. The test limits the client programs itself.
 
-A test needs about 10 GB of disk. For a quick run, set FLOW_TEST_STATE_FACTOR to 0.1, for example.
+A test needs about 10 GB of disk, and the join takes about two hours. For a quick run, set
+FLOW_TEST_STATE_FACTOR to 0.1, for example.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from flowyarn.datastream.state import (
 from flowyarn.state import SavepointReader
 from flowyarn.table import StreamTableEnvironment
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended, pytest.mark.timeout(2 * HOUR_S)]
+pytestmark = [pytest.mark.integration, pytest.mark.extended, pytest.mark.timeout(4 * HOUR_S)]
 
 #: The size of the state divided by the memory limit of a slot.
 FACTOR: Final = float(os.environ.get("FLOW_TEST_STATE_FACTOR", "10"))

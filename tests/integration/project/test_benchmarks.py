@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 from pathlib import Path
@@ -88,6 +89,18 @@ def test_usage_error_exits_with_status_2(arguments: str, message: str) -> None:
     process = _python("-m", "benchmarks", *arguments.split())
     assert process.returncode == 2
     assert message in process.stderr
+
+
+@pytest.mark.extended(except_for=["keyed"])
+@pytest.mark.parametrize("job", ["keyed", "window", "join"])
+def test_mirrored_slot_runs_on_this_engine(job: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The `parallelism` suite subclasses internal classes, which can change."""
+    program = ROOT / "benchmarks" / "suites" / "parallelism" / "program"
+    monkeypatch.setenv("PYTHONPATH", str(program))
+    run = {"job": job, "parallelism": 8, "phases": ["backlog"], "phase_s": 1, "keys": 100}
+    process = _python(str(program / "driver.py"), json.dumps(run))
+    assert process.returncode == 0, process.stderr
+    assert json.loads(process.stdout)["cpu"] > 0
 
 
 @pytest.mark.extended

@@ -69,13 +69,13 @@ class MirroredDataPlane(connect.DataPlane):
         for peer in range(1, current_run().parallelism):
             self._transport.connect_to_echo(str(peer))
 
-    def input_gate(self, deployment: Any) -> Any:
+    def input_gate(self, deployment: Any, *stored: Any) -> Any:
         inputs = [
             InputChannel(gate.input_index, (peer, gate.edge, 0), _address(peer))
             for gate in deployment.gates
             for peer in range(_channels(deployment, gate.edge))
         ]
-        return self.join(inputs)
+        return self.join(inputs, *stored)
 
     def result_partitions(self, deployment: Any, *arguments: Any) -> Any:
         for descriptor in deployment.partitions:

@@ -24,6 +24,7 @@ import stranger
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 from ledger import JOB_MANAGER
+from processes import matching
 from stranger import as_other_user
 
 MARK = "only-for-its-owner"
@@ -62,7 +63,7 @@ class Session:
     def processes(self) -> list[psutil.Process]:
         """Return the application's Python processes, which are the flowyarn processes."""
         processes = self.hadoop.processes(self.application_id)
-        return [process for process in processes if "python" in process.name()]
+        return matching(processes, lambda process: "python" in process.name())
 
     def ports(self) -> list[Address]:
         """Return all addresses on which the session's processes listen."""

@@ -15,7 +15,7 @@ import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
 from hosts import Host, Network
-from processes import await_condition, has_exited
+from processes import await_condition, has_exited, named
 
 #: A packet that is not dropped arrives much sooner than this.
 SILENCE_S = 0.2
@@ -107,7 +107,7 @@ def test_delay_applies_to_an_established_connection(network: Network) -> None:
 def test_crash_ends_processes_and_keeps_files(network: Network) -> None:
     a, b = network["a"], network["b"]
     a.start(f"touch /tmp/file; setsid sleep {HOUR_S}", "log")
-    await_condition(lambda: [p for p in a.processes() if p.name() == "sleep"])
+    await_condition(lambda: named(a.processes(), "sleep"))
     processes = a.processes()
     a.crash()
     assert all(map(has_exited, processes))
@@ -132,7 +132,7 @@ def test_hosts_end_when_their_creator_is_killed() -> None:
         assert creator.stdout is not None
         directory = creator.stdout.readline().strip()
         process = psutil.Process(creator.pid)
-        await_condition(lambda: "sleep" in [p.name() for p in process.children(recursive=True)])
+        await_condition(lambda: named(process.children(recursive=True), "sleep"))
         descendants = process.children(recursive=True)
         creator.kill()
     await_condition(lambda: all(map(has_exited, descendants)))

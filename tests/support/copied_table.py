@@ -13,7 +13,7 @@ from typing import Any
 
 import psutil
 from changing_table import COLUMNS, ChangingTable
-from processes import await_condition
+from processes import await_condition, forked_by
 from standalone import StandaloneCluster
 
 from flowyarn.common import Encoder, JobStatus, Row, Types
@@ -149,13 +149,10 @@ def as_line(row: Row) -> str:
 
 
 def kill_a_slot(cluster: StandaloneCluster, rng: random.Random) -> None:
-    manager = cluster.task_manager.pid
     while True:
-        # After a kill, the job's other slots are replaced, so a process may exit while it is being
-        # inspected.
+        # After a kill, the job's other slots are replaced, so the chosen slot may have exited.
         with contextlib.suppress(psutil.NoSuchProcess):
-            slots = [process for process in cluster.family() if process.ppid() != manager]
-            if slots:
+            if slots := forked_by(cluster.task_manager):
                 rng.choice(slots).send_signal(signal.SIGKILL)
             return
 

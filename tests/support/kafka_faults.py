@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import random
-import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable
@@ -15,7 +14,7 @@ from typing import Any
 import psutil
 from deadline import DEADLINE_S
 from kafka_server import KafkaServer
-from processes import await_condition
+from processes import await_condition, forked_by
 from standalone import StandaloneCluster
 
 from flowyarn.common import RestartStrategies, SimpleStringSchema, Types, WatermarkStrategy
@@ -198,14 +197,6 @@ class Trial:
             managers = self._cluster.task_managers()
             if fault == "coordinators":
                 managers = [self._cluster.job_manager]
-            forked = [process for manager in managers for process in _forked_by(manager)]
+            forked = [process for manager in managers for process in forked_by(manager)]
             with suppress(psutil.NoSuchProcess, IndexError):  # the job is restarting
                 chance.choice(forked).kill()
-
-
-def _forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
-    """Return the job processes that the zygotes of a JobManager or TaskManager have forked."""
-    with suppress(psutil.NoSuchProcess):
-        family = psutil.Process(process.pid).children(recursive=True)
-        return [member for member in family if member.ppid() != process.pid]
-    return []

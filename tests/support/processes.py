@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import subprocess
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 import psutil
@@ -29,6 +31,32 @@ def has_exited(process: psutil.Process) -> bool:
         return not process.is_running() or process.status() in dead
     except psutil.NoSuchProcess:
         return True
+
+
+def matching(
+    processes: Iterable[psutil.Process], predicate: Callable[[psutil.Process], bool]
+) -> list[psutil.Process]:
+    """Return the processes that satisfy `predicate`, without those that exit in the meantime."""
+    matches = []
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            if predicate(process):
+                matches.append(process)
+    return matches
+
+
+def named(processes: Iterable[psutil.Process], name: str) -> list[psutil.Process]:
+    """Return the processes that run the program `name`."""
+    return matching(processes, lambda process: process.name() == name)
+
+
+def forked_by(manager: subprocess.Popen[bytes]) -> list[psutil.Process]:
+    """Return the slot processes of a TaskManager or the coordinator processes of a JobManager."""
+    try:
+        family = psutil.Process(manager.pid).children(recursive=True)
+    except psutil.NoSuchProcess:
+        return []
+    return matching(family, lambda process: process.ppid() != manager.pid)
 
 
 def children() -> list[psutil.Process]:

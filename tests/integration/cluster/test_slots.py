@@ -15,7 +15,7 @@ from typing import Any
 import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
-from processes import await_condition, children, zygotes
+from processes import await_condition, children, matching, named, zygotes
 
 from flowyarn.common.job_client import JobClient, VertexProgress
 from flowyarn.common.job_status import JobStatus
@@ -186,7 +186,7 @@ def test_killing_a_slot_process_fails_the_job_with_an_error_giving_the_cause() -
     env.configure({"heartbeat.timeout": "1 h"})
     env.from_collection([1, 2, 3, 4]).map(sleeps).print()
     with running(env.execute_async()) as client:
-        slot = next(c for c in children() if c.ppid() in zygotes())
+        slot = matching(children(), lambda child: child.ppid() in zygotes())[0]
         slot.send_signal(signal.SIGKILL)
         await_condition(lambda: client.get_job_status().result() is not JobStatus.RUNNING)
         with pytest.raises(JobFailedError, match=f"slot process {slot.pid} ended: killed by SIGK"):
@@ -204,7 +204,7 @@ def test_user_subprocess_is_terminated_with_slot() -> None:
     env = environment()
     env.from_collection([1]).map(lambda _: subprocess.Popen(["sleep", str(HOUR_S)]).wait()).print()
     with running(env.execute_async()):
-        await_condition(lambda: any(c.name() == "sleep" for c in children()))
+        await_condition(lambda: named(children(), "sleep"))
     assert children() == []
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
-from processes import await_condition, has_exited
+from processes import await_condition, forked_by, has_exited
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import FlowyarnError, JobFailedError
@@ -49,7 +49,7 @@ def test_job_output_is_tagged_with_job_name(cluster: Any) -> None:
 
 def test_killing_a_slot_process_fails_the_job(cluster: Any) -> None:
     client = sleeper(cluster)
-    slot = next(c for c in cluster.family() if c.ppid() != cluster.task_manager.pid)
+    slot = forked_by(cluster.task_manager)[0]
     slot.send_signal(signal.SIGKILL)
     await_condition(lambda: client.get_job_status().result() is JobStatus.FAILED)
     with pytest.raises(JobFailedError, match="killed by SIGKILL"):
@@ -142,8 +142,8 @@ def test_slot_listens_on_configured_data_port(
     env = cluster.environment(1)
     env.from_collection([1]).map(lambda n: time.sleep(HOUR_S) or n).print()
     client = env.execute_async("sleeper")
-    await_condition(lambda: any(c.ppid() != cluster.task_manager.pid for c in cluster.family()))
-    slot = next(c for c in cluster.family() if c.ppid() != cluster.task_manager.pid)
+    await_condition(lambda: forked_by(cluster.task_manager))
+    slot = forked_by(cluster.task_manager)[0]
     await_condition(
         lambda: [connection.laddr.port for connection in slot.net_connections("tcp")] == [port]
     )

@@ -10,10 +10,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 from kafka_server import KafkaServer
-from processes import await_condition
+from processes import await_condition, forked_by
 
 from flowyarn.common import (
     Duration,
@@ -54,12 +53,6 @@ def compacted(directory: Path) -> FileSink:
     builder.with_rolling_policy(RollingPolicy.on_checkpoint_rolling_policy())
     strategy = FileCompactStrategy.builder().enable_compaction_on_checkpoint(3).build()
     return builder.enable_compact(strategy, FileCompactor.concat_file_compactor()).build()
-
-
-def forked_by(process: Any) -> list[psutil.Process]:
-    """Return the slots of a TaskManager, or the coordinator processes of a JobManager."""
-    family = psutil.Process(process.pid).children(recursive=True)
-    return [member for member in family if member.ppid() != process.pid]
 
 
 class Reader(threading.Thread):

@@ -13,7 +13,7 @@ import pytest
 from database_job import PAIR, inserting, numbers, pace, updating, written
 from database_server import DatabaseServer
 from deadline import DEADLINE_S
-from processes import await_condition
+from processes import await_condition, forked_by
 
 from flowyarn.common import RestartStrategies, Types
 from flowyarn.connectors.jdbc.database import Database
@@ -225,12 +225,7 @@ def test_records_are_written_once_despite_killed_server_and_slots(
             database.kill()
             database.start()
         else:
-            slots = [
-                process
-                for process in cluster.family()
-                if process.ppid() != cluster.task_manager.pid
-            ]
-            slots[0].send_signal(signal.SIGKILL)
+            forked_by(cluster.task_manager)[0].send_signal(signal.SIGKILL)
     calm.touch()
     client.get_job_execution_result().result(DEADLINE_S)
     assert written(database, table) == list(range(8_000))

@@ -17,7 +17,7 @@ from confluent_kafka.admin import AdminClient
 from deadline import DEADLINE_S
 from kafka_copy import COUNT, VALUES, Copy, keytab_options, run_locally
 from kafka_server import KafkaServer
-from processes import await_condition
+from processes import await_condition, matching
 from services import service_directory
 
 from flowyarn.connectors.kafka.buffered_producer import BufferedProducer
@@ -76,7 +76,7 @@ def cluster_id(settings: dict[str, Any], retry_timeout_s: float = DEADLINE_S) ->
 
 def relay_process() -> psutil.Process:
     children = psutil.Process().children()
-    [relay] = [child for child in children if "kafka.relay" in " ".join(child.cmdline())]
+    [relay] = matching(children, lambda child: "kafka.relay" in " ".join(child.cmdline()))
     return relay
 
 

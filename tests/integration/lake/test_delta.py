@@ -16,12 +16,11 @@ from random import Random
 from typing import Any
 from urllib.parse import unquote
 
-import psutil
 import pyarrow as pa
 import pytest
 from deadline import DEADLINE_S
 from deltalake import CommitProperties, DeltaTable, QueryBuilder, Transaction, write_deltalake
-from processes import await_condition
+from processes import await_condition, forked_by
 from pyarrow import parquet
 
 from flowyarn.common import RestartStrategies, Row, Types, WatermarkStrategy
@@ -179,12 +178,7 @@ def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
         before = copied()
         await_condition(lambda before=before: copied() > before, pause_s=0.1)
         for process in cluster.processes:
-            forked = [
-                child
-                for child in psutil.Process(process.pid).children(recursive=True)
-                if child.ppid() != process.pid
-            ]
-            if forked:
+            if forked := forked_by(process):
                 os.kill(forked[0].pid, signal.SIGKILL)
     go.touch()
     writing.get_job_execution_result().result(DEADLINE_S)

@@ -10,12 +10,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
 from hive import MetastoreServer
 from iceberg import SCHEMA, TYPE, data_file, ids
-from processes import await_condition
+from processes import await_condition, forked_by
 from pyiceberg.transforms import BucketTransform, IdentityTransform
 from services import service_directory
 
@@ -122,9 +121,7 @@ def test_streaming_copy_of_a_table_is_exactly_once_when_processes_are_killed(
         before = row_count(tables[1])
         await_condition(lambda before=before: row_count(tables[1]) > before, 60, 0.1)
         for process in cluster.processes:
-            family = psutil.Process(process.pid).children(recursive=True)
-            forked = [member for member in family if member.ppid() != process.pid]
-            if forked:
+            if forked := forked_by(process):
                 os.kill(forked[0].pid, signal.SIGKILL)
     go.touch()
     writing.get_job_execution_result().result(DEADLINE_S)

@@ -11,14 +11,13 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pyarrow as pa
 import pytest
 from deadline import DEADLINE_S
 from deltalake import DeltaTable, QueryBuilder
 from hive import MetastoreServer
 from iceberg import ids
-from processes import await_condition
+from processes import await_condition, forked_by
 from services import service_directory
 from spark import Spark, running_spark
 from standalone import StandaloneCluster
@@ -175,8 +174,7 @@ def kill_slots(cluster: StandaloneCluster) -> None:
     """Simulate a crash by killing one slot process of each TaskManager."""
     killed = 0
     for manager in cluster.task_managers():
-        family = psutil.Process(manager.pid).children(recursive=True)
-        for slot in [process for process in family if process.ppid() != manager.pid][:1]:
+        for slot in forked_by(manager)[:1]:
             os.kill(slot.pid, signal.SIGKILL)
             killed += 1
     assert killed

@@ -14,7 +14,7 @@ import pytest
 from deadline import DEADLINE_S
 from example_models import model_ddl, numbers_ddl
 from openai_server import KEY, OpenAiServer
-from processes import await_condition
+from processes import await_condition, forked_by
 from standalone import StandaloneCluster
 
 from flowyarn.client.connect import connect
@@ -95,11 +95,7 @@ def test_output_is_exact_across_a_killed_slot_and_a_new_model_version(
     server.status = lambda text: attempts.update([text]) or (429 if attempts[text] == 1 else 200)
     job = start(shared_cluster, tmp_path, ddl(provider, server)).get_job_client()
     await_commits(10)
-    slots = [
-        process
-        for process in shared_cluster.family()
-        if process.ppid() != shared_cluster.task_manager.pid
-    ]
+    slots = forked_by(shared_cluster.task_manager)
     assert slots
     for slot in slots:
         slot.kill()

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 from deadline import DEADLINE_S
-from processes import await_condition
+from processes import await_condition, forked_by
 
 from flowyarn.common import (
     Configuration,
@@ -87,12 +85,6 @@ def test_results_are_exactly_once_after_function_failures(
         stream.write_as_text(str(tmp_path / "out" / "text"))
     env.execute()
     assert written(tmp_path / "out") == list(range(NUMBERS))
-
-
-def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
-    """Return the slot processes of a TaskManager or the coordinator processes of a JobManager."""
-    family = psutil.Process(process.pid).children(recursive=True)
-    return [member for member in family if member.ppid() != process.pid]
 
 
 @pytest.mark.slow

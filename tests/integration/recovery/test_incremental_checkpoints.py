@@ -12,10 +12,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 from deadline import DEADLINE_S
-from processes import await_condition
+from processes import await_condition, forked_by
 
 from flowyarn.cli.main import flow
 from flowyarn.common import Configuration, Encoder, RestartStrategies, Types, WatermarkStrategy
@@ -127,11 +126,6 @@ class Job:
         )
 
 
-def slots_of(process: Any) -> list[psutil.Process]:
-    family = psutil.Process(process.pid).children(recursive=True)
-    return [member for member in family if member.ppid() != process.pid]
-
-
 @pytest.mark.extended
 def test_state_survives_slot_loss_task_manager_loss_and_rescaling(
     start_cluster: Callable[..., Any], tmp_path: Path
@@ -140,11 +134,11 @@ def test_state_survives_slot_loss_task_manager_loss_and_rescaling(
     client = job.start(cluster.environment(2))
 
     job.await_incremental(client)
-    busy = next(manager for manager in cluster.task_managers() if slots_of(manager))
-    slots_of(busy)[0].send_signal(signal.SIGKILL)
+    busy = next(manager for manager in cluster.task_managers() if forked_by(manager))
+    forked_by(busy)[0].send_signal(signal.SIGKILL)
     await_running(client, restarts=1)
     job.await_incremental(client)
-    busy = next(manager for manager in cluster.task_managers() if slots_of(manager))
+    busy = next(manager for manager in cluster.task_managers() if forked_by(manager))
     busy.kill()
     await_running(client, restarts=2)
     job.await_incremental(client)
@@ -262,7 +256,7 @@ def test_job_survives_unreachable_and_deleted_savepoints(
     await_condition((savepoint / "_committed").exists)
     shutil.rmtree(savepoint)
     assert client._rest.get(f"/jobs/{client.get_job_id()}")["restarts"] == 0
-    slots_of(cluster.task_manager)[0].kill()
+    forked_by(cluster.task_manager)[0].kill()
     await_running(client, restarts=1)
     assert client._rest.get(f"/jobs/{client.get_job_id()}/checkpoints")["latest"]["restored"]
     job.go.touch()
@@ -301,7 +295,7 @@ def test_subtasks_recover_from_local_copies_unless_they_are_damaged(
     contents = {path: path.read_bytes() for path in stored_files(other_disk)}
     for path in contents:
         path.write_bytes(b"only the local copies are usable")
-    slots_of(cluster.task_manager)[0].kill()
+    forked_by(cluster.task_manager)[0].kill()
     await_running(client, restarts=1)
 
     for path, data in contents.items():
@@ -311,7 +305,7 @@ def test_subtasks_recover_from_local_copies_unless_they_are_damaged(
     for path in copies:
         path.unlink()  # RocksDB uses the same file
         path.write_bytes(b"damaged")
-    slots_of(cluster.task_manager)[0].kill()
+    forked_by(cluster.task_manager)[0].kill()
     await_running(client, restarts=2)
     assert copies and all(not path.exists() or path.read_bytes() != b"damaged" for path in copies)
 
@@ -321,7 +315,7 @@ def test_subtasks_recover_from_local_copies_unless_they_are_damaged(
             status = path.stat()
             path.write_bytes(bytes(status.st_size))  # like a disk that corrupts files silently
             os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
-        slots_of(cluster.task_manager)[0].kill()
+        forked_by(cluster.task_manager)[0].kill()
         await_running(client, restarts=4)
     job.go.touch()
     client.get_job_execution_result().result(DEADLINE_S)

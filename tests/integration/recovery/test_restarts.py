@@ -11,10 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 from deadline import DEADLINE_S
-from processes import await_condition
+from processes import await_condition, forked_by
 
 from flowyarn.common import RestartStrategies, Types, WatermarkStrategy
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -30,12 +29,6 @@ def lines_of(directory: Path) -> list[int]:
     """Return the job's sorted output, and check that no hidden files remain."""
     assert sorted(os.listdir(directory)) == ["1", "2"]
     return sorted(int(line) for path in directory.iterdir() for line in path.read_text().split())
-
-
-def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
-    """Return the slot processes of a TaskManager or the coordinator processes of a JobManager."""
-    family = psutil.Process(process.pid).children(recursive=True)
-    return [member for member in family if member.ppid() != process.pid]
 
 
 @pytest.mark.extended

@@ -11,13 +11,14 @@ import io
 import os
 import shutil
 import stat
-import zlib
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from itertools import chain
 from typing import BinaryIO, Final, Protocol
+
+from zlib_ng import zlib_ng
 
 from flowyarn.hadoop import hdfs
 from flowyarn.io.filesystems import is_local, local_path, reading, writing
@@ -261,7 +262,7 @@ def copy_files(
             for chunk in chain([first], chunks):
                 write_all(file, chunk)
                 if checksums is not None:
-                    checksum = zlib.crc32(chunk, checksum)
+                    checksum = zlib_ng.crc32(chunk, checksum)
         if checksums is not None:
             checksums.update(dict.fromkeys(pair, checksum))
 

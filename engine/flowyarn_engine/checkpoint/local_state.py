@@ -25,11 +25,12 @@ from __future__ import annotations
 import logging
 import os
 import shutil
-import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
+
+from zlib_ng import zlib_ng
 
 from flowyarn.io.filesystems import is_local, local_path
 from flowyarn_engine.checkpoint.store import CHECKPOINT
@@ -127,7 +128,7 @@ class LocalState:
         def write(data: bytes) -> None:
             nonlocal checksum
             if file is not None:
-                checksum = zlib.crc32(data, checksum)
+                checksum = zlib_ng.crc32(data, checksum)
                 try:
                     file.write(data)
                 except OSError:
@@ -217,7 +218,7 @@ def _crc32(path: Path) -> int:
     checksum = 0
     with open(path, "rb") as file:
         while data := file.read(_READ_BYTES):
-            checksum = zlib.crc32(data, checksum)
+            checksum = zlib_ng.crc32(data, checksum)
     return checksum
 
 

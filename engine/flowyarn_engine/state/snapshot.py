@@ -15,10 +15,11 @@ from __future__ import annotations
 
 import json
 import struct
-import zlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass
 from typing import Any, BinaryIO, Final, Literal, NamedTuple, Protocol
+
+from zlib_ng import zlib_ng
 
 from flowyarn.errors import StateError
 from flowyarn_engine.state import pickling
@@ -161,7 +162,7 @@ class SnapshotEncoder:
         """Return the bytes of the next piece."""
         state, entries, data, _ = piece
         head = _PIECE.pack(len(data), entries)
-        checksum = _CHECKSUM.pack(zlib.crc32(data, zlib.crc32(head)))
+        checksum = _CHECKSUM.pack(zlib_ng.crc32(data, zlib_ng.crc32(head)))
         part, sections = b"".join((head, data, checksum)), self._sections
         last = sections[-1] if sections else None
         if last is not None and (last.operator_id, last.state) == (operator_id, state):
@@ -175,7 +176,7 @@ class SnapshotEncoder:
     def index(self) -> bytes:
         """Return the end of the file."""
         index = json.dumps([asdict(section) for section in self._sections]).encode()
-        return index + _END.pack(self.offset, zlib.crc32(index)) + _MAGIC
+        return index + _END.pack(self.offset, zlib_ng.crc32(index)) + _MAGIC
 
 
 def encode_snapshot(
@@ -241,7 +242,7 @@ def read_index(file: BinaryIO) -> list[Section]:
     offset, checksum = _END.unpack(tail[: _END.size])
     file.seek(offset)
     index = file.read(end - offset)
-    if zlib.crc32(index) != checksum:
+    if zlib_ng.crc32(index) != checksum:
         raise _damaged("the index")
     return [_section(**load) for load in json.loads(index)]
 
@@ -265,7 +266,7 @@ def read_pieces(file: BinaryIO, section: Section) -> Iterator[Piece]:
             raise _damaged(f"state {section.state.name!r}", "unexpected end of file")
         length, entries = _PIECE.unpack(head)
         data, checksum = file.read(min(length, end - offset)), file.read(_CHECKSUM.size)
-        if checksum != _CHECKSUM.pack(zlib.crc32(data, zlib.crc32(head))):
+        if checksum != _CHECKSUM.pack(zlib_ng.crc32(data, zlib_ng.crc32(head))):
             raise _damaged(f"state {section.state.name!r}")
         offset += len(head) + length + len(checksum)
         yield Piece(section.state, entries, data)

@@ -248,13 +248,14 @@ def copy_files(
     Args:
         source: The file system to read from.
         target: The file system to write to.
-        paths: Pairs of source and target path. The target paths must not exist.
+        paths: Pairs of source and target path, in the order in which the copies start. The
+            target paths must not exist.
         stopped: A callable that returns true to skip the remaining files.
         checksums: Receives the CRC-32 of each file that is not linked, under both of its paths.
     """
 
     def copy(pair: tuple[str, str]) -> None:
-        if stopped() or _link(source, pair[0], target, pair[1]):
+        if stopped():
             return
         chunks, checksum = source.chunks(pair[0]), 0
         first = next(chunks, b"")  # a missing source must not leave an empty copy
@@ -266,8 +267,11 @@ def copy_files(
         if checksums is not None:
             checksums.update(dict.fromkeys(pair, checksum))
 
+    unlinked = [
+        (path, new) for path, new in paths if not (stopped() or _link(source, path, target, new))
+    ]
     with ThreadPoolExecutor(COPIES_MAX, "flowyarn-copy") as threads:
-        for _ in threads.map(copy, paths):
+        for _ in threads.map(copy, unlinked):
             pass  # iterating re-raises the exception of a failed copy
 
 

@@ -76,11 +76,12 @@ class RestoredFiles:
         copy_files(working_files, working_files, links)
         downloads = [(self._paths[name], paths[name]) for name in paths if name not in copies]
         checksums = self._local_state.new_checksums()
-        try:
-            copy_files(files_of(directory), working_files, downloads, checksums=checksums)
-        except FlowyarnError:
-            check_files(directory, (path for path, _ in downloads))
-            raise
+        if downloads:  # loading the storage's client takes longer than a local recovery
+            try:
+                copy_files(files_of(directory), working_files, downloads, checksums=checksums)
+            except FlowyarnError:
+                check_files(directory, (path for path, _ in downloads))
+                raise
         self._local_state.add(self._restore.checkpoint_id, paths, checksums)
         logger.info(
             "Restored %d of %d RocksDB files: %d from local copies, %d from %s",

@@ -73,6 +73,8 @@ class SharedUpload:
             sizes = {name: os.path.getsize(path) for name, path in files.paths.items()}
             self.state_bytes = sum(sizes.values())
             self.reused_bytes = sum(sizes[name] for name in sizes.keys() - self._new.keys())
+            # A large file that started last would be copied alone, by a single thread.
+            paths.sort(key=lambda pair: os.path.getsize(pair[0]), reverse=True)
             checksums = self._local_state.new_checksums()
             with filesystems.writing(self._directory):
                 target = files_of(self._directory)

@@ -9,7 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from flowyarn.errors import ConfigurationError
 from flowyarn_engine.checkpoint.local_state import LocalState
+from flowyarn_engine.checkpoint.metadata_pb2 import StateSection
+from flowyarn_engine.checkpoint.restored_files import RestoredFiles
+from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 
 
 @pytest.fixture
@@ -34,6 +38,15 @@ def contents(local: LocalState) -> dict[str, bytes]:
 
 def test_copies_are_found_by_name(local: LocalState) -> None:
     assert contents(local) == {"a.sst": b"rows", "b.state": b"two parts"}
+
+
+def test_only_missing_copies_need_the_storage(local: LocalState, tmp_path: Path) -> None:
+    restore = TaskRestore(checkpoint_id=2, directory="unknown://host/job/chk-2")
+    files = RestoredFiles(restore, StateSection(shared=["1-a.sst", "1-b.sst"]), local)
+    files.fetch({"a.sst": str(tmp_path / "a.sst")})
+    assert (tmp_path / "a.sst").read_bytes() == b"rows"
+    with pytest.raises(ConfigurationError, match="no file system for unknown://"):
+        files.fetch({"b.sst": str(tmp_path / "b.sst")})
 
 
 @pytest.mark.parametrize(

@@ -40,6 +40,8 @@ _TARGETS = {_TITLES["canonical"]: 2.0}
 #: A round reports the mean of this many checkpoints, because a few of them follow a compaction.
 _CHECKPOINTS_PER_ROUND = 4
 _TIMEOUT_S = 1_800
+#: The pause between two status requests is this fraction of the elapsed time, or `_POLL_S_MIN`.
+_POLL_FRACTION, _POLL_S_MIN = 0.01, 0.02
 #: A cluster that uses less CPU than this has finished its compactions and JIT compilations.
 _IDLE_CORES = 0.35
 
@@ -174,7 +176,12 @@ class _Job:
     def _trigger(self, resource: str, body: dict[str, Any]) -> None:
         rest, path = self._cluster.rest, f"{self._cluster.job_path}/{resource}"
         status = f"{path}/{rest.post(path, body).json()['request-id']}"
-        await_job(lambda: rest.get(status)["status"]["id"] == "COMPLETED", _TIMEOUT_S)
+        start_s = time.monotonic()
+        while rest.get(status)["status"]["id"] != "COMPLETED":
+            elapsed_s = time.monotonic() - start_s
+            assert elapsed_s < _TIMEOUT_S, f"timed out waiting for {status}"
+            # Constant polling would take CPU time from a long upload.
+            time.sleep(max(_POLL_S_MIN, elapsed_s * _POLL_FRACTION))
         result = rest.get(status)["operation"]
         assert not (result.get("failure-cause") or result.get("failureCause")), result
 

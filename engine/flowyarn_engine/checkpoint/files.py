@@ -13,9 +13,10 @@ import shutil
 import stat
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import chain
+from threading import Semaphore
 from typing import BinaryIO, Final, Protocol
 
 from zlib_ng import zlib_ng
@@ -29,6 +30,9 @@ from flowyarn_engine.checkpoint.remote import BUFFER_BYTES
 #: The number of files copied concurrently. HDFS takes half a second per file, however small the
 #: file is.
 COPIES_MAX: Final = 8
+#: The number of those files whose data is transferred at a time, which is Flink's default. Closing
+#: a file waits for the disk. If all copies started together, they would also wait together.
+_TRANSFERS_MAX: Final = 4
 #: The permissions of a directory that only its owner can open.
 PRIVATE: Final = 0o700
 
@@ -253,13 +257,15 @@ def copy_files(
         stopped: A callable that returns true to skip the remaining files.
         checksums: Receives the CRC-32 of each file that is not linked, under both of its paths.
     """
+    transfers = Semaphore(_TRANSFERS_MAX)
 
     def copy(pair: tuple[str, str]) -> None:
-        if stopped():
-            return
-        chunks, checksum = source.chunks(pair[0]), 0
-        first = next(chunks, b"")  # a missing source must not leave an empty copy
-        with target.open_new(pair[1]) as file:
+        with ExitStack() as closing, transfers:  # the next transfer starts before the file closes
+            if stopped():
+                return
+            chunks, checksum = source.chunks(pair[0]), 0
+            first = next(chunks, b"")  # a missing source must not leave an empty copy
+            file = closing.enter_context(target.open_new(pair[1]))
             for chunk in chain([first], chunks):
                 write_all(file, chunk)
                 if checksums is not None:

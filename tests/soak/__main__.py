@@ -38,8 +38,9 @@ _SNAPSHOTS_MAX: Final = 2 * (RETENTION_S // CHECKPOINT_INTERVAL_S + COMMITS_PER_
 #: The disk space of the servers and the Python environments.
 _DISK_BASE_BYTES: Final = 4 * 10**9
 #: During a compaction, the nodes and the checkpoints each have up to four times the state. A native
-#: savepoint has up to three times the state, and coexists with a canonical savepoint.
-_DISK_PER_STATE: Final = 12
+#: savepoint has up to three times the state, and coexists with a canonical savepoint. Both
+#: DataNodes store each block.
+_DISK_PER_STATE: Final = 4 + 2 * (4 + 3 + 1)
 
 
 class Soak:

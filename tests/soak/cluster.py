@@ -61,8 +61,7 @@ class Cluster:
         self.aborted = Event()
         self.database = database = PostgreSql(network)
         self.kafka = Kafka(network)
-        # The DataNodes share a disk, where replicas would double the checkpoints and savepoints.
-        self.hdfs = Hdfs(network, hdfs_site={"dfs.replication": 1}, release=_HADOOP_RELEASE)
+        self.hdfs = Hdfs(network, release=_HADOOP_RELEASE)
         self.yarn = Yarn(
             self.hdfs,
             queues=QUEUES,

@@ -30,9 +30,6 @@ from flowyarn_engine.checkpoint.remote import BUFFER_BYTES
 #: The number of files copied concurrently. HDFS takes half a second per file, however small the
 #: file is.
 COPIES_MAX: Final = 8
-#: The number of those files whose data is transferred at a time, which is Flink's default. Closing
-#: a file waits for the disk. If all copies started together, they would also wait together.
-_TRANSFERS_MAX: Final = 4
 #: The permissions of a directory that only its owner can open.
 PRIVATE: Final = 0o700
 
@@ -246,18 +243,21 @@ def copy_files(
     paths: Iterable[tuple[str, str]],
     stopped: Callable[[], bool] = lambda: False,
     checksums: dict[str, int] | None = None,
+    transfers_max: int = COPIES_MAX,
 ) -> None:
     """Copy immutable files, using hard links where possible.
 
     Args:
         source: The file system to read from.
         target: The file system to write to.
-        paths: Pairs of source and target path, in the order in which the copies start. The
+        paths: Pairs of source and target path, which are copied roughly in this order. The
             target paths must not exist.
         stopped: A callable that returns true to skip the remaining files.
         checksums: Receives the CRC-32 of each file that is not linked, under both of its paths.
+        transfers_max: The number of files whose data is transferred concurrently. A file that is
+            being closed does not count.
     """
-    transfers = Semaphore(_TRANSFERS_MAX)
+    transfers = Semaphore(transfers_max)
 
     def copy(pair: tuple[str, str]) -> None:
         with ExitStack() as closing, transfers:  # the next transfer starts before the file closes

@@ -76,7 +76,7 @@ class RestoredFiles:
         copy_files(working_files, working_files, links)
         downloads = [(self._paths[name], paths[name]) for name in paths if name not in copies]
         checksums = self._local_state.new_checksums()
-        if downloads:  # loading the storage's client takes longer than a local recovery
+        if downloads:  # importing the HDFS client takes longer than a local recovery
             try:
                 copy_files(files_of(directory), working_files, downloads, checksums=checksums)
             except FlowyarnError:

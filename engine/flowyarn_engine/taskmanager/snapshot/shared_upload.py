@@ -6,11 +6,16 @@ import os
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from typing import Final
 
 from flowyarn.io import filesystems
 from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of
 from flowyarn_engine.checkpoint.local_state import LocalState
 from flowyarn_engine.state.rocks.store import LinkedFiles
+
+#: The number of concurrent transfers, as in Flink by default. Closing a file waits for the
+#: DataNode's disk. If all copies started together, they would also wait together, with an idle CPU.
+_TRANSFERS_MAX: Final = 4
 
 
 class SharedUpload:
@@ -78,7 +83,9 @@ class SharedUpload:
             checksums = self._local_state.new_checksums()
             with filesystems.writing(self._directory):
                 target = files_of(self._directory)
-                copy_files(LocalFiles(), target, paths, lambda: self._dropped, checksums)
+                copy_files(
+                    LocalFiles(), target, paths, lambda: self._dropped, checksums, _TRANSFERS_MAX
+                )
             self._local_state.verify(files.paths, checksums or {})
             if self._checkpoint_id is not None:
                 self._local_state.add(self._checkpoint_id, files.paths, checksums)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import io
+import time
 import zlib
 from pathlib import Path
 from threading import Barrier
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import pytest
 from deadline import DEADLINE_S
@@ -16,16 +17,23 @@ from flowyarn_engine.checkpoint.files import COPIES_MAX, LocalFiles, copy_files
 
 
 class SlowStorage:
-    """A target whose files can be closed only when `COPIES_MAX` of them wait for that."""
+    """A target whose files can be closed only when `closing` of them wait for that."""
 
-    def __init__(self) -> None:
+    def __init__(self, closing: int = COPIES_MAX) -> None:
         self.contents: dict[str, bytes] = {}
-        self._closing = Barrier(COPIES_MAX, timeout=DEADLINE_S)
+        self.events: list[str] = []
+        self._closing = Barrier(closing, timeout=DEADLINE_S)
 
     def open_new(self, path: str) -> BinaryIO:
         storage = self
+        self.events.append("open")
 
         class File(io.BytesIO):
+            def write(self, data: Any) -> int:
+                time.sleep(0.01)  # the storage's latency, during which other threads run
+                storage.events.append("written")
+                return super().write(data)
+
             def __exit__(self, *_: object) -> None:
                 storage._closing.wait()
                 storage.contents[path] = self.getvalue()
@@ -34,12 +42,13 @@ class SlowStorage:
 
 
 def test_closing_files_do_not_delay_transfers(tmp_path: Path) -> None:
-    contents = {f"copy-{n}": bytes([n]) * n for n in range(2 * COPIES_MAX)}
+    contents = {f"copy-{n}": bytes([n]) for n in range(2 * COPIES_MAX)}
     for name, data in contents.items():
         (tmp_path / name).write_bytes(data)
     storage, checksums = SlowStorage(), dict[str, int]()
     paths = [(str(tmp_path / name), name) for name in contents]
-    copy_files(LocalFiles(), storage, paths, checksums=checksums)  # type: ignore[arg-type]
+    copy_files(LocalFiles(), storage, paths, checksums=checksums, transfers_max=1)  # type: ignore[arg-type]
+    assert storage.events == ["open", "written"] * len(contents)
     assert storage.contents == contents
     assert all(checksums[name] == zlib.crc32(data) for name, data in contents.items())
 
@@ -47,4 +56,12 @@ def test_closing_files_do_not_delay_transfers(tmp_path: Path) -> None:
 def test_failed_transfers_do_not_block_the_others(tmp_path: Path) -> None:
     paths = [(str(tmp_path / f"missing-{n}"), f"copy-{n}") for n in range(2 * COPIES_MAX)]
     with pytest.raises(FlowyarnError, match="missing-0"):
-        copy_files(LocalFiles(), SlowStorage(), paths)  # type: ignore[arg-type]
+        copy_files(LocalFiles(), SlowStorage(), paths, transfers_max=1)  # type: ignore[arg-type]
+
+
+def test_stopped_copy_starts_no_waiting_transfer(tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(b"rows")
+    storage = SlowStorage(closing=1)
+    paths = [(str(tmp_path / "file"), f"copy-{n}") for n in range(COPIES_MAX)]
+    copy_files(LocalFiles(), storage, paths, lambda: "written" in storage.events, transfers_max=1)  # type: ignore[arg-type]
+    assert len(storage.contents) == 1

@@ -40,7 +40,7 @@ def test_copies_are_found_by_name(local: LocalState) -> None:
     assert contents(local) == {"a.sst": b"rows", "b.state": b"two parts"}
 
 
-def test_only_missing_copies_need_the_storage(local: LocalState, tmp_path: Path) -> None:
+def test_fetch_accesses_storage_only_if_needed(local: LocalState, tmp_path: Path) -> None:
     restore = TaskRestore(checkpoint_id=2, directory="unknown://host/job/chk-2")
     files = RestoredFiles(restore, StateSection(shared=["1-a.sst", "1-b.sst"]), local)
     files.fetch({"a.sst": str(tmp_path / "a.sst")})

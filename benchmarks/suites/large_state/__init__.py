@@ -40,7 +40,7 @@ _TARGETS = {_TITLES["canonical"]: 2.0}
 #: A round reports the mean of this many checkpoints, because a few of them follow a compaction.
 _CHECKPOINTS_PER_ROUND = 4
 _TIMEOUT_S = 1_800
-#: The pause between two status requests is this fraction of the elapsed time, or `_POLL_S_MIN`.
+#: The pause between two status requests, as a fraction of the elapsed time, and its minimum.
 _POLL_FRACTION, _POLL_S_MIN = 0.01, 0.02
 #: A cluster that uses less CPU than this has finished its compactions and JIT compilations.
 _IDLE_CORES = 0.35

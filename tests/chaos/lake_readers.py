@@ -72,11 +72,16 @@ class IcebergReader:
         return list(map(plain, json.loads(answer)))
 
 
-def iceberg_command(program: Path) -> list[str]:
-    """Return the command that runs a Java file with iceberg-data, which Maven downloads once."""
+def iceberg_jars() -> Path:
+    """Return the directory of iceberg-data and its dependencies, which Maven downloads once."""
     require_java()
+    return jars(f"iceberg-data-{_VERSION}", _PACKAGES)
+
+
+def iceberg_command(program: Path) -> list[str]:
+    """Return the command that runs a Java file with iceberg-data."""
     command = ["java", "-Xmx500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
-    return [*command, "-cp", str(jars(f"iceberg-data-{_VERSION}", _PACKAGES) / "*"), str(program)]
+    return [*command, "-cp", str(iceberg_jars() / "*"), str(program)]
 
 
 @contextmanager

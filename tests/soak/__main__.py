@@ -23,6 +23,7 @@ from hosts import Network, missing_requirements
 from run_directory import DISK
 
 from flowyarn.connectors.iceberg.committer import COMMITS_PER_EXPIRY
+from tests.chaos.lake_readers import iceberg_jars
 from tests.soak import lake, resources
 from tests.soak.batch import Batch
 from tests.soak.cluster import RETENTION_S, WAREHOUSE, Cluster, log
@@ -179,6 +180,7 @@ def main() -> int:
     needed = disk.total // 10 + _DISK_BASE_BYTES + _DISK_PER_STATE * state_bytes
     if disk.free < needed:
         sys.exit(f"error: the soak test needs {needed / 1e9:.0f} GB of free space in {DISK}")
+    iceberg_jars()  # the hosts of the test cannot reach the Maven repository
     with Network() as network:
         log(f"Starting the servers in {network.directory}")
         cluster = Cluster(network)

@@ -19,7 +19,6 @@ from flowyarn.cep.pattern import (
     SkipKind,
     copied,
 )
-from flowyarn.datastream.functions import Function
 from flowyarn.errors import ProgramError
 from flowyarn.records.values import immutable
 from flowyarn.system.clock import SystemClock
@@ -153,9 +152,9 @@ class NFA:
         names = [f"{node.name} {node.kind.name}" if node.name else "end" for node in self._nodes]
         return ", ".join(name.removesuffix(f" {NodeKind.WAITING.name}") for name in names)
 
-    def functions(self) -> list[Function]:
-        """Return the conditions that must be opened and closed."""
-        functions: dict[int, Function] = {}
+    def functions(self) -> list[object]:
+        """Return the condition objects of all stages. Each object occurs once."""
+        functions: dict[int, object] = {}
         todo = [*self._stages]
         while todo:
             stage = todo.pop(0)

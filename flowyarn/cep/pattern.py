@@ -9,7 +9,6 @@ from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from flowyarn.cep.functions import IterativeCondition, SimpleCondition
-from flowyarn.datastream.functions import Function
 from flowyarn.datastream.utils import ArgumentTypeError, ArgumentValueError, milliseconds
 from flowyarn.errors import ProgramError
 
@@ -69,15 +68,13 @@ class Condition:
         """Whether any predicate needs access to the partial match."""
         return any(part.iterative for part in self.parts)
 
-    def functions(self) -> Iterator[Function]:
-        """Yield the condition objects that must be opened before the first event."""
+    def functions(self) -> Iterator[IterativeCondition | SimpleCondition]:
+        """Yield the condition objects, which can have a lifecycle and checkpoint hooks."""
         for part in self.parts:
             owner = getattr(part.test, "__self__", None)
-            # Open only instances of these classes. A bound method of any other object can also be a
-            # condition, but that object has its own lifecycle.
-            if isinstance(owner, IterativeCondition | SimpleCondition) and isinstance(
-                owner, Function
-            ):
+            # A bound method of any other object can also be a condition, but that object has its
+            # own lifecycle.
+            if isinstance(owner, IterativeCondition | SimpleCondition):
                 yield owner
 
     def __call__(self, value: Any, context: Any) -> bool:

@@ -251,6 +251,11 @@ class PatternStream:
         return results if keyed is stream else results.force_non_parallel()
 
 
+def _with_lifecycle(adapter: FunctionAdapter) -> list[Function]:
+    """Return the wrapped functions that have `open` and `close`."""
+    return [function for function in adapter.wrapped_functions() if isinstance(function, Function)]
+
+
 class _SelectAdapter(PatternProcessFunction, FunctionAdapter):
     """An adapter that runs a `select` or `flat_select` function as a process function."""
 
@@ -261,15 +266,15 @@ class _SelectAdapter(PatternProcessFunction, FunctionAdapter):
         self._call = getattr(function, method, function)
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        for function in self.wrapped_functions():
+        for function in _with_lifecycle(self):
             function.open(runtime_context)
 
     def close(self) -> None:
-        for function in self.wrapped_functions():
+        for function in _with_lifecycle(self):
             function.close()
 
-    def wrapped_functions(self) -> list[Function]:
-        return [self.function] if isinstance(self.function, Function) else []
+    def wrapped_functions(self) -> list[object]:
+        return [self.function]
 
     def process_match(self, match: Match, ctx: PatternProcessFunction.Context) -> Any:
         result = self._call(match)
@@ -284,7 +289,7 @@ class _TimeoutSelectAdapter(_SelectAdapter, TimedOutPartialMatchHandler):
         self._tag = tag
         self._late = _SelectAdapter(timeout_function, "timeout", many=adapter.many)
 
-    def wrapped_functions(self) -> list[Function]:
+    def wrapped_functions(self) -> list[object]:
         return super().wrapped_functions() + self._late.wrapped_functions()
 
     def process_timed_out_match(
@@ -347,14 +352,14 @@ class _CepFunction(KeyedProcessFunction, FunctionAdapter):
         waiting = MapStateDescriptor("waiting-events", Types.LONG(), pickled)
         self._waiting = runtime_context.get_map_state(waiting)
         self._dropped = runtime_context.get_metrics_group().counter(LATE_RECORDS)
-        for function in self.wrapped_functions():
+        for function in _with_lifecycle(self):
             function.open(runtime_context)
 
     def close(self) -> None:
-        for function in self.wrapped_functions():
+        for function in _with_lifecycle(self):
             function.close()
 
-    def wrapped_functions(self) -> list[Function]:
+    def wrapped_functions(self) -> list[object]:
         return [*self._nfa.functions(), self._function]
 
     def process_element(self, value: Any, ctx: KeyedProcessFunction.Context) -> Iterator[Any]:

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from flowyarn.cep import CEP, Pattern, PatternProcessFunction, PatternSelectFunction
+from flowyarn.cep import (
+    CEP,
+    Pattern,
+    PatternProcessFunction,
+    PatternSelectFunction,
+    SimpleCondition,
+)
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.functions import (
@@ -215,3 +221,25 @@ def test_keyed_state_can_be_requested_without_open(batch):
         harness.process_elements(1, 2, -1)
         harness.end_input()
     assert sorted(harness.records) == [[1], [1, -1], [2]]
+
+
+class EveryThird(SimpleCondition, CheckpointedFunction):
+    """A condition without `open` and `close`."""
+
+    initialize_state = Numbering.initialize_state
+    snapshot_state = Numbering.snapshot_state
+
+    def filter(self, value):
+        self.count += 1
+        return self.count % 3 == 0
+
+
+def test_condition_that_is_not_rich_takes_part_in_checkpoints():
+    keyed = StreamExecutionEnvironment.get_execution_environment().from_elements(1).key_by(bool)
+    matches = CEP.pattern(keyed, Pattern.begin("third").where(EveryThird())).in_processing_time()
+    spec = matches.select(lambda match: match["third"][0])._transformation.spec
+    with OperatorHarness(spec, keys=(bool,)) as harness:
+        harness.process_elements(1, 2)
+        harness.restore(harness.snapshot())
+        harness.process_elements(3, 4)
+    assert harness.records == [3]

@@ -1,29 +1,43 @@
-"""Scanning of SQL text for JDBC's `?` placeholders and for an ORDER BY clause."""
+"""Scanning of SQL text for JDBC's `?` placeholders and for an ORDER BY clause.
+
+Both ignore quoted text and comments, whose syntax depends on the kind of database. For example, a
+backslash escapes a quote in MySQL's strings but not in PostgreSQL's. The scanner assumes each
+database's default settings.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Final
 
-#: The parts of a statement in which `?` is not a placeholder: string literals, quoted identifiers,
-#: comments and PostgreSQL's dollar-quoted strings.
-_LITERAL: Final = r"""
-      '[^']*'
-    | "[^"]*"
-    | `[^`]*`
-    | --[^\n]*
-    | /\*.*?\*/
-    | (?<!\w)\$(?P<tag>\w*)\$.*?\$(?P=tag)\$
-"""
-_TOKEN: Final = re.compile(
-    rf"(?P<literal>{_LITERAL})|(?P<escaped>\?\?)|(?P<value>\?)|%", re.VERBOSE | re.DOTALL
-)
-#: `#` starts a comment in MySQL, but is an operator in PostgreSQL, so it must begin its line.
-_CLAUSE_TOKEN: Final = re.compile(
-    rf"{_LITERAL}|^\s*\#[^\n]*|(?P<word>\w+|[()])", re.VERBOSE | re.DOTALL | re.MULTILINE
-)
+#: A doubled quote needs no rule of its own: `'it''s'` is scanned as two adjacent strings.
+_STANDARD: Final = r"""'[^']*' | "[^"]*" | --[^\n]*"""
+_COMMENT: Final = r"/\*.*?\*/"
+#: A regular expression cannot match nested comments, so this one matches only the start.
+_NESTED_COMMENT: Final = r"(?P<nested>/\*)"
+_DOLLAR_QUOTED: Final = r"(?<![\w$])\$(?P<tag>\w*)\$.*?\$(?P=tag)\$"
+_BACKSLASH_STRING: Final = r"'(?:[^'\\]|\\.|'')*'"
+_MYSQL: Final = rf"""
+    {_BACKSLASH_STRING} | "(?:[^"\\]|\\.)*" | `[^`]*` | (?:\#|--(?!\S))[^\n]* | {_COMMENT}"""
+
+#: The patterns of quoted text and comments, by kind of database.
+_QUOTED: Final = {
+    "mariadb": _MYSQL,
+    "mssql": rf"{_STANDARD} | \[(?:[^\]]|\]\])*\] | {_NESTED_COMMENT}",
+    "mysql": _MYSQL,
+    "postgresql": rf"""
+        (?<![\w$])[eE]{_BACKSLASH_STRING} | {_STANDARD} | {_DOLLAR_QUOTED} | {_NESTED_COMMENT}""",
+    "sqlite": rf"{_STANDARD} | `[^`]*` | \[[^\]]*\] | {_COMMENT}",
+}
+#: For any other database. `#` can be a comment or an operator, so it must begin its line as a word.
+_OTHER_QUOTED: Final = rf"""
+    {_STANDARD} | `[^`]*` | {_DOLLAR_QUOTED} | {_COMMENT} | (?m:^)[ \t]*\#[ \t][^\n]*"""
+
+_COMMENT_DELIMITER: Final = re.compile(r"/\*|\*/")
+_QUESTION_MARKS: Final = re.compile(r"\?\??")
+_WORD: Final = re.compile(r"[\w$]+|[()]")
 
 #: Functions that format the n-th placeholder, by the driver's `paramstyle` (PEP 249).
 _STYLES: Final[dict[str, Callable[[int], str]]] = {
@@ -36,40 +50,69 @@ _STYLES: Final[dict[str, Callable[[int], str]]] = {
 }
 
 
-def count_placeholders(sql: str) -> int:
-    """Return the number of `?` placeholders in a statement."""
-    return sum(1 for token in _TOKEN.finditer(sql) if token["value"])
+def count_placeholders(sql: str, kind: str) -> int:
+    """Return the number of `?` placeholders in a statement for a kind of database."""
+    return _QUESTION_MARKS.findall(_code(sql, kind)).count("?")
 
 
-def with_placeholders(sql: str, style: str) -> str:
+def with_placeholders(sql: str, kind: str, style: str) -> str:
     """Convert a statement's placeholders to a PEP 249 parameter style.
 
     `??` is an escaped question mark, as in PostgreSQL's JDBC driver.
     """
     placeholder = _STYLES[style]
-    doubles_percent = style in ("format", "pyformat")
+    if style in ("format", "pyformat"):
+        sql = sql.replace("%", "%%")
     number = 0
 
-    def replace(token: re.Match[str]) -> str:
+    def replace(marks: re.Match[str]) -> str:
         nonlocal number
-        if token["value"]:
-            number += 1
-            return placeholder(number)
-        text = "?" if token["escaped"] else token[0]
-        return text.replace("%", "%%") if doubles_percent else text
+        if marks[0] == "??":
+            return "?"
+        number += 1
+        return placeholder(number)
 
-    return _TOKEN.sub(replace, sql)
+    return "".join(_QUESTION_MARKS.sub(replace, code) + rest for code, rest in _split(sql, kind))
 
 
-def is_ordered(sql: str) -> bool:
+def is_ordered(sql: str, kind: str) -> bool:
     """Return whether a query has an ORDER BY clause outside of all parentheses.
 
     The ORDER BY of a subquery, a window or an aggregate call does not order the result.
     """
-    words = [token["word"].upper() for token in _CLAUSE_TOKEN.finditer(sql) if token["word"]]
     depth = 0
-    for word, next_word in pairwise(words):
+    for word, next_word in pairwise(_WORD.findall(_code(sql, kind).upper())):
         depth += (word == "(") - (word == ")")
         if depth == 0 and (word, next_word) == ("ORDER", "BY"):
             return True
     return False
+
+
+def _code(sql: str, kind: str) -> str:
+    """Replace each quoted text and each comment with a space."""
+    return " ".join(code for code, _ in _split(sql, kind))
+
+
+def _split(sql: str, kind: str) -> Iterator[tuple[str, str]]:
+    """Yield each piece of code with the quoted text or comment that follows it.
+
+    For example, `a = 'x' OR b` yields `("a = ", "'x'")` and `(" OR b", "")`.
+    """
+    pattern = re.compile(_QUOTED.get(kind, _OTHER_QUOTED), re.VERBOSE | re.DOTALL)
+    position = 0
+    while quoted := pattern.search(sql, position):
+        start, end = quoted.span()
+        if quoted.lastgroup == "nested":
+            end = _end_of_nested_comment(sql, start)
+        yield sql[position:start], sql[start:end]
+        position = end
+    yield sql[position:], ""
+
+
+def _end_of_nested_comment(sql: str, start: int) -> int:
+    depth = 0
+    for delimiter in _COMMENT_DELIMITER.finditer(sql, start):
+        depth += 1 if delimiter[0] == "/*" else -1
+        if depth == 0:
+            return delimiter.end()
+    return len(sql)

@@ -202,7 +202,7 @@ def read_error(database: Database, error: Exception, detail: str) -> InputError:
 
 def execute_query(connection: Connection, sql: str, parameters: Sequence[Any]) -> CursorResult[Any]:
     """Execute a query with `?` placeholders."""
-    sql = with_placeholders(sql, connection.dialect.paramstyle)
+    sql = with_placeholders(sql, connection.dialect.name, connection.dialect.paramstyle)
     return connection.exec_driver_sql(sql, tuple(parameters))
 
 

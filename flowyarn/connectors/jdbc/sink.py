@@ -72,7 +72,9 @@ class JdbcSink(Sink):
                 f"a JDBC sink requires a row or tuple type, got {type_info}",
                 hint="pass type_info=Types.ROW([Types.STRING(), ...]) with one type for each ?",
             )
-        placeholder_count, field_count = count_placeholders(sql), len(type_info.get_field_types())
+        self._database = Database(connection, OutputError)
+        placeholder_count = count_placeholders(sql, self._database.kind)
+        field_count = len(type_info.get_field_types())
         if placeholder_count != field_count:
             raise ConfigurationError(
                 f"the statement of the JDBC sink has {placeholder_count} placeholders, but its "
@@ -83,7 +85,6 @@ class JdbcSink(Sink):
             )
         self._sql = sql
         self._type_info = type_info
-        self._database = Database(connection, OutputError)
         self._execution = execution
         self._exactly_once = exactly_once
         # `supports_object_reuse` declares that input records need not be copied for this sink. The

@@ -258,7 +258,8 @@ class JdbcSourceBuilder:
             raise ConfigurationError(
                 "a JDBC source has no query", hint="call set_sql('SELECT ...')"
             )
-        placeholder_count = count_placeholders(self._sql) - len(self._filter_values)
+        database = Database(connection, InputError)
+        placeholder_count = count_placeholders(self._sql, database.kind) - len(self._filter_values)
         parts = [()] if self._parameters is None else self._parameters.get_parameter_values()
         for part in parts:
             if len(part) != placeholder_count:
@@ -270,12 +271,12 @@ class JdbcSourceBuilder:
                     hint="call set_jdbc_parameter_values_provider()" if not part else None,
                 )
         query = Query(
-            Database(connection, InputError),
+            database,
             self._sql,
             self._type_info,
             self._extractor,
             self._fetch_size,
-            ordered=is_ordered(self._sql),
+            ordered=is_ordered(self._sql, database.kind),
             filter_values=self._filter_values,
         )
         return JdbcSource(query, self._parameters)

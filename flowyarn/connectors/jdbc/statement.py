@@ -46,7 +46,7 @@ class Statement:
     ) -> None:
         self.database = database
         self._original_sql = sql
-        self.sql = with_placeholders(sql, database.engine.dialect.paramstyle)
+        self.sql = with_placeholders(sql, database.kind, database.engine.dialect.paramstyle)
         if database.kind == "postgresql":
             # Silence psycopg's warnings, which only report the consequences of errors that it also
             # raises.

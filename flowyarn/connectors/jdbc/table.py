@@ -256,7 +256,8 @@ class _Changes(Statement):
 
     def __init__(self, delete: str, keys: Sequence[int], *more: Any) -> None:
         super().__init__(*more)
-        self._delete = with_placeholders(delete, self.database.engine.dialect.paramstyle)
+        database = self.database
+        self._delete = with_placeholders(delete, database.kind, database.engine.dialect.paramstyle)
         self._keys = keys
 
     def values_of(self, batch: RecordBatch) -> list[Values]:

@@ -14,6 +14,7 @@ from database_server import DatabaseServer
 from flowyarn.common import Instant, RestartStrategies, Row, Types, WatermarkStrategy
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.jdbc import (
+    JdbcGenericParameterValuesProvider,
     JdbcNumericBetweenParametersProvider,
     JdbcSink,
     JdbcSource,
@@ -65,6 +66,21 @@ def test_all_types_round_trip_unchanged(database: DatabaseServer) -> None:
     stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "Table")
     with stream.execute_and_collect() as results:
         assert sorted(results, key=lambda row: row.a is None) == rows
+
+
+def test_question_marks_in_the_quotes_and_comments_of_each_database(
+    database: DatabaseServer,
+) -> None:
+    if database.kind == "postgresql":
+        sql = r"SELECT E'\'?' AS a, '?\' AS b /* /* ? */ ? */, 6 # ? AS c"
+    else:
+        sql = r"""SELECT '\'?' AS a, "?\\" AS b, 4--? AS c # it's ?"""
+    values = JdbcGenericParameterValuesProvider([[1]])
+    source = reading(database, sql).set_jdbc_parameter_values_provider(values).build()
+    env = StreamExecutionEnvironment.get_execution_environment()
+    stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "Query")
+    number = 6 ^ 1 if database.kind == "postgresql" else 4 + 1
+    assert stream.execute_and_collect(limit=2) == [Row(a="'?", b="?\\", c=number)]
 
 
 def test_splits_are_read_in_parallel_exactly_once(database: DatabaseServer, tmp_path: Path) -> None:

@@ -744,9 +744,9 @@ class TableEnvironment:
             ['n']
         """
         self._session.apply_settings()
-        names = parse_path(path)
-        relation = self._catalogs.relation(TableName(names), SqlText(""))
-        entry = self._catalogs.entry(self._catalogs.path(names))
+        node, text = TableName(parse_path(path)), SqlText("")
+        entry = self._catalogs.find(node.path, text, node.position)
+        relation = self._catalogs.relation_of(entry, node, text)
         declared = entry.schema if isinstance(entry, TableDescriptor) else None
         return Table(self._session, relation, declared=declared)
 

@@ -315,12 +315,16 @@ class Catalogs:
 
     def relation(self, node: TableName, text: SqlText) -> Relation:
         """Return the relation for a table or view that a query references."""
-        entry = self.find(node.path, text, node.position)
+        return self.relation_of(self.find(node.path, text, node.position), node, text)
+
+    def relation_of(
+        self, entry: TableDescriptor | View, node: TableName, text: SqlText
+    ) -> Relation:
+        """Return the relation for the entry that `find` has returned for a name."""
         if isinstance(entry, View):
             if node.options:
                 raise text.error("a view does not accept options", node.position)
             return self._bind_view(self.path(node.path), entry)
-        assert isinstance(entry, TableDescriptor)
         key = (self.path(node.path), node.options)
         if node.options:
             entry = connectors.hinted(entry, dict(node.options))

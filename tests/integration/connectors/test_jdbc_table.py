@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from database_server import DatabaseServer
 from processes import await_condition
 
+from flowyarn.connectors.jdbc.catalog import JdbcCatalogBackend
 from flowyarn.errors import JobFailedError
 from flowyarn.table import TableEnvironment
 
@@ -71,13 +73,26 @@ def test_postgresql_names_are_folded_to_lower_case(postgresql: DatabaseServer) -
     assert rows(tables, lookup_query("t.*", "userId", "(1), (2)")) == [(1, "Ann", 2)]
 
 
-def test_postgresql_catalog_uses_exact_names(postgresql: DatabaseServer) -> None:
-    name = postgresql.new_table('"userId" INT PRIMARY KEY, "order" INT')
-    postgresql.query(f'ALTER TABLE {name} RENAME TO "{name.upper()}"')
+def catalog_session(postgresql: DatabaseServer) -> TableEnvironment:
     tables = TableEnvironment.create()
     tables.execute_sql(f"""CREATE CATALOG server WITH ('type' = 'jdbc',
         'base-url' = '{postgresql.url.removesuffix("/flow")}', 'default-database' = 'flow',
         'username' = 'flow', 'password' = '{postgresql.password}')""")
+    return tables
+
+
+def test_from_path_asks_an_external_catalog_once(postgresql: DatabaseServer) -> None:
+    name, tables = postgresql.new_table("id INT"), catalog_session(postgresql)
+    original = JdbcCatalogBackend.table
+    with patch.object(JdbcCatalogBackend, "table", autospec=True, side_effect=original) as lookup:
+        schema = tables.from_path(f"server.flow.{name}").get_resolved_schema()
+    assert (schema.get_column_names(), lookup.call_count) == (["id"], 1)
+
+
+def test_postgresql_catalog_uses_exact_names(postgresql: DatabaseServer) -> None:
+    name = postgresql.new_table('"userId" INT PRIMARY KEY, "order" INT')
+    postgresql.query(f'ALTER TABLE {name} RENAME TO "{name.upper()}"')
+    tables = catalog_session(postgresql)
     tables.execute_sql(f"INSERT INTO server.flow.{name.upper()} VALUES (1, 2)").wait()
     assert rows(tables, f"SELECT * FROM server.flow.{name.upper()}") == [(1, 2)]
 

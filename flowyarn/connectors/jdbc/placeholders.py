@@ -14,11 +14,14 @@ from typing import Final
 
 #: A doubled quote needs no rule of its own: `'it''s'` is scanned as two adjacent strings.
 _STANDARD: Final = r"""'[^']*' | "[^"]*" | --[^\n]*"""
-_COMMENT: Final = r"/\*.*?\*/"
+_COMMENT: Final = r"/\*.*?(?:\*/|\Z)"
 #: A regular expression cannot match nested comments, so this one matches only the start.
 _NESTED_COMMENT: Final = r"(?P<nested>/\*)"
 _DOLLAR_QUOTED: Final = r"(?<![\w$])\$(?P<tag>\w*)\$.*?\$(?P=tag)\$"
 _BACKSLASH_STRING: Final = r"'(?:[^'\\]|\\.|'')*'"
+#: A string with a delimiter of the user's choice, such as `q'[it's]'` or `q'!it's!'`.
+_ORACLE_STRING: Final = r"""
+    (?<![\w$])[nN]?[qQ]'(?: \[.*?\] | \(.*?\) | \{.*?\} | <.*?> | (?P<mark>\S).*?(?P=mark) )'"""
 _MYSQL: Final = rf"""
     {_BACKSLASH_STRING} | "(?:[^"\\]|\\.)*" | `[^`]*` | (?:\#|--(?!\S))[^\n]* | {_COMMENT}"""
 
@@ -27,13 +30,16 @@ _QUOTED: Final = {
     "mariadb": _MYSQL,
     "mssql": rf"{_STANDARD} | \[(?:[^\]]|\]\])*\] | {_NESTED_COMMENT}",
     "mysql": _MYSQL,
+    "oracle": rf"{_ORACLE_STRING} | {_STANDARD} | {_COMMENT}",
     "postgresql": rf"""
-        (?<![\w$])[eE]{_BACKSLASH_STRING} | {_STANDARD} | {_DOLLAR_QUOTED} | {_NESTED_COMMENT}""",
+        (?<![\w$])[eE]{_BACKSLASH_STRING} | --[^\r\n]* | {_STANDARD}
+        | {_DOLLAR_QUOTED} | {_NESTED_COMMENT}""",
     "sqlite": rf"{_STANDARD} | `[^`]*` | \[[^\]]*\] | {_COMMENT}",
 }
-#: For any other database. `#` can be a comment or an operator, so it must begin its line as a word.
-_OTHER_QUOTED: Final = rf"""
-    {_STANDARD} | `[^`]*` | {_DOLLAR_QUOTED} | {_COMMENT} | (?m:^)[ \t]*\#[ \t][^\n]*"""
+_OTHER_QUOTED: Final = rf"{_STANDARD} | `[^`]*` | {_DOLLAR_QUOTED} | {_COMMENT}"
+#: In another database, `#` can be an operator or start a comment. An ORDER BY that does not exist
+#: would lose rows, so a line that starts with `#` counts as a comment in the search for one.
+_OTHER_QUOTED_FOR_ORDER: Final = rf"{_OTHER_QUOTED} | (?m:^)[ \t]*\#[^\n]*"
 
 _COMMENT_DELIMITER: Final = re.compile(r"/\*|\*/")
 _QUESTION_MARKS: Final = re.compile(r"\?\??")
@@ -52,7 +58,7 @@ _STYLES: Final[dict[str, Callable[[int], str]]] = {
 
 def count_placeholders(sql: str, kind: str) -> int:
     """Return the number of `?` placeholders in a statement for a kind of database."""
-    return _QUESTION_MARKS.findall(_code(sql, kind)).count("?")
+    return _QUESTION_MARKS.findall(_code(sql, _QUOTED.get(kind, _OTHER_QUOTED))).count("?")
 
 
 def with_placeholders(sql: str, kind: str, style: str) -> str:
@@ -72,7 +78,8 @@ def with_placeholders(sql: str, kind: str, style: str) -> str:
         number += 1
         return placeholder(number)
 
-    return "".join(_QUESTION_MARKS.sub(replace, code) + rest for code, rest in _split(sql, kind))
+    pieces = _split(sql, _QUOTED.get(kind, _OTHER_QUOTED))
+    return "".join(_QUESTION_MARKS.sub(replace, code) + quoted for code, quoted in pieces)
 
 
 def is_ordered(sql: str, kind: str) -> bool:
@@ -80,25 +87,26 @@ def is_ordered(sql: str, kind: str) -> bool:
 
     The ORDER BY of a subquery, a window or an aggregate call does not order the result.
     """
+    code = _code(sql, _QUOTED.get(kind, _OTHER_QUOTED_FOR_ORDER))
     depth = 0
-    for word, next_word in pairwise(_WORD.findall(_code(sql, kind).upper())):
+    for word, next_word in pairwise(_WORD.findall(code.upper())):
         depth += (word == "(") - (word == ")")
         if depth == 0 and (word, next_word) == ("ORDER", "BY"):
             return True
     return False
 
 
-def _code(sql: str, kind: str) -> str:
+def _code(sql: str, quoted_pattern: str) -> str:
     """Replace each quoted text and each comment with a space."""
-    return " ".join(code for code, _ in _split(sql, kind))
+    return " ".join(code for code, _ in _split(sql, quoted_pattern))
 
 
-def _split(sql: str, kind: str) -> Iterator[tuple[str, str]]:
+def _split(sql: str, quoted_pattern: str) -> Iterator[tuple[str, str]]:
     """Yield each piece of code with the quoted text or comment that follows it.
 
     For example, `a = 'x' OR b` yields `("a = ", "'x'")` and `(" OR b", "")`.
     """
-    pattern = re.compile(_QUOTED.get(kind, _OTHER_QUOTED), re.VERBOSE | re.DOTALL)
+    pattern = re.compile(quoted_pattern, re.VERBOSE | re.DOTALL)
     position = 0
     while quoted := pattern.search(sql, position):
         start, end = quoted.span()

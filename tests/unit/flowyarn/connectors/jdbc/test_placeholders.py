@@ -47,9 +47,16 @@ def test_only_the_outermost_order_by_orders_the_result(sql: str, expected: bool,
     assert is_ordered(sql, kind) is expected
 
 
-def test_number_sign_of_an_unknown_database_is_a_comment_only_at_the_start_of_a_line() -> None:
+def test_number_sign_of_an_unknown_database_hides_only_order_by_at_the_start_of_a_line() -> None:
     assert is_ordered("SELECT a # 1 FROM t\n# 1) comment\nORDER BY a", "other")
-    assert not is_ordered("SELECT a FROM t\n  # ORDER BY a", "other")
+    assert not is_ordered("SELECT a FROM t\n  #ORDER BY a", "other")
+    assert count_placeholders("SELECT a\n # ? FROM t", "other") == 1
+
+
+@pytest.mark.parametrize("string", ["q'[it's ?]'", "Nq'!it's ?!'", "Q'<it's ?>'", "seq'[?'"])
+def test_oracle_strings_with_custom_delimiters(string: str) -> None:
+    sql = f"SELECT {string} FROM t WHERE a = ? AND b = ']'"
+    assert with_placeholders(sql, "oracle", "named") == sql.replace("= ?", "= :1")
 
 
 @pytest.mark.parametrize(
@@ -64,6 +71,8 @@ def test_number_sign_of_an_unknown_database_is_a_comment_only_at_the_start_of_a_
         ("SELECT a FROM t /* /* */ */ ORDER BY ?", {"mssql", "mysql", "postgresql", "sqlite"}),
         ("SELECT a # 1 FROM t ORDER BY ?", {"mssql", "postgresql", "sqlite"}),
         ("SELECT a FROM t # it's (\nORDER BY ? -- '", {"mysql"}),
+        ("SELECT a FROM t /* ORDER BY ?", set()),
+        ("SELECT a FROM t -- comment\rORDER BY ?", {"postgresql"}),
         ("SELECT 1--1 FROM t ORDER BY ?", {"mysql"}),
         ("SELECT a [ ORDER BY ? ] FROM t", {"mysql", "postgresql"}),
         ("SELECT $$ ORDER BY ? $$", {"mssql", "mysql", "sqlite"}),

@@ -153,7 +153,7 @@ class NFA:
         return ", ".join(name.removesuffix(f" {NodeKind.WAITING.name}") for name in names)
 
     def functions(self) -> list[object]:
-        """Return the condition objects of all stages. Each object occurs once."""
+        """Return the user functions of all conditions. Each object occurs once."""
         functions: dict[int, object] = {}
         todo = [*self._stages]
         while todo:

@@ -50,6 +50,8 @@ class StageKind(Enum):
 class Part(NamedTuple):
     """A single predicate of a compound condition."""
 
+    #: The condition as the user has passed it, which can have a lifecycle and checkpoint hooks.
+    function: object
     test: Test
     #: Whether the predicate also receives the context.
     iterative: bool
@@ -68,19 +70,18 @@ class Condition:
         """Whether any predicate needs access to the partial match."""
         return any(part.iterative for part in self.parts)
 
-    def functions(self) -> Iterator[IterativeCondition | SimpleCondition]:
-        """Yield the condition objects, which can have a lifecycle and checkpoint hooks."""
+    def functions(self) -> Iterator[object]:
+        """Yield the user function of each predicate."""
         for part in self.parts:
-            owner = getattr(part.test, "__self__", None)
-            # A bound method of any other object can also be a condition, but that object has its
-            # own lifecycle.
-            if isinstance(owner, IterativeCondition | SimpleCondition):
-                yield owner
+            owner = getattr(part.function, "__self__", None)
+            # A bound method stands for its condition. Any other object has its own lifecycle.
+            is_condition = isinstance(owner, IterativeCondition | SimpleCondition)
+            yield owner if is_condition else part.function
 
     def __call__(self, value: Any, context: Any) -> bool:
         """Return whether the event satisfies the condition."""
         holds = True
-        for test, iterative, alternative in self.parts:
+        for _, test, iterative, alternative in self.parts:
             if holds is not alternative:
                 holds = bool(test(value, context) if iterative else test(value))
         return holds
@@ -833,19 +834,19 @@ def _checked_name(name: Any) -> str:
 def _part(condition: Any) -> Part:
     """Convert a condition to a `Part`, detecting whether it takes the context argument."""
     if isinstance(condition, IterativeCondition):
-        return Part(condition.filter, True)
+        return Part(condition, condition.filter, True)
     if isinstance(condition, SimpleCondition):
-        return Part(condition.filter, False)
+        return Part(condition, condition.filter, False)
     if not callable(condition):
         raise ArgumentTypeError(f"not a condition: {condition!r}")
     try:
         parameters = inspect.signature(condition).parameters.values()
     except ValueError:  # built-in functions may have no signature
-        return Part(condition, False)
+        return Part(condition, condition, False)
     required = [
         parameter
         for parameter in parameters
         if parameter.default is parameter.empty
         and parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
     ]
-    return Part(condition, len(required) == 2)
+    return Part(condition, condition, len(required) == 2)

@@ -357,11 +357,11 @@ class FunctionOperator(Operator[S]):
         functions = [candidate for candidate in self._all_functions() if hasattr(candidate, "open")]
         self._checkpointed = [
             candidate
-            for candidate in with_wrapped(functions)
+            for candidate in with_wrapped(self._all_functions())
             if isinstance(candidate, CheckpointedFunction)
         ]
         self._opened = True
-        if functions:
+        if functions or self._checkpointed:
             runtime = StreamingRuntimeContext(
                 self.context, self.keyed_backend if self.keyed else None
             )

@@ -223,22 +223,39 @@ def test_keyed_state_can_be_requested_without_open(batch):
     assert sorted(harness.records) == [[1], [1, -1], [2]]
 
 
-class EveryThird(SimpleCondition, CheckpointedFunction):
-    """A condition without `open` and `close`."""
+class EveryThird(CheckpointedFunction):
+    """A predicate without `open` and `close`."""
 
     initialize_state = Numbering.initialize_state
     snapshot_state = Numbering.snapshot_state
 
-    def filter(self, value):
+    def __call__(self, value):
         self.count += 1
         return self.count % 3 == 0
 
 
-def test_condition_that_is_not_rich_takes_part_in_checkpoints():
+class EveryThirdCondition(EveryThird, SimpleCondition):
+    filter = EveryThird.__call__
+
+
+def matching(keyed, condition):
+    matches = CEP.pattern(keyed, Pattern.begin("third").where(condition)).in_processing_time()
+    return matches.select(lambda match: match["third"][0])
+
+
+@pytest.mark.parametrize(
+    "apply",
+    [
+        lambda keyed: keyed.filter(EveryThird()),
+        lambda keyed: matching(keyed, EveryThird()),
+        lambda keyed: matching(keyed, EveryThirdCondition()),
+        lambda keyed: matching(keyed, EveryThirdCondition().filter),
+    ],
+    ids=["filter", "callable", "condition", "method"],
+)
+def test_functions_without_open_take_part_in_checkpoints(apply):
     keyed = StreamExecutionEnvironment.get_execution_environment().from_elements(1).key_by(bool)
-    matches = CEP.pattern(keyed, Pattern.begin("third").where(EveryThird())).in_processing_time()
-    spec = matches.select(lambda match: match["third"][0])._transformation.spec
-    with OperatorHarness(spec, keys=(bool,)) as harness:
+    with OperatorHarness(apply(keyed)._transformation.spec, keys=(bool,)) as harness:
         harness.process_elements(1, 2)
         harness.restore(harness.snapshot())
         harness.process_elements(3, 4)

@@ -32,8 +32,9 @@ WAREHOUSE, SAVEPOINTS = "/warehouse", "/savepoints"
 RETENTION_S: Final = 120
 
 _HADOOP_RELEASE: Final = "3.1.4"
-#: Three nodes can run the three ApplicationMasters (1 GiB) and five TaskManagers (2 GiB).
-_NODE_MIB: Final = 5 * 1024
+#: Three nodes can run the three ApplicationMasters (1 GiB) and eight TaskManagers (2 GiB). The jobs
+#: use five. After repeated faults on a node, the unbounded jobs reserve up to three replacements.
+_NODE_MIB: Final = 7 * 1024
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")

@@ -13,7 +13,9 @@ clusters have no resource framework and do not use this module.
 A job that needs to leave a host (`Relocation`) causes requests for *spare* workers on other hosts.
 skein cannot restrict a single YARN request to certain nodes, so a spare may land on an avoided
 host. It is then *held*, so that it occupies that node while more spares are requested, and is
-released when the search ends. Spares never delay the workers that waiting jobs need.
+released when the search ends. Spares never delay the workers that waiting jobs need. If the held
+spares have filled the queue, the search releases them and pauses, so that other applications get
+their turn.
 """
 
 from __future__ import annotations
@@ -53,6 +55,9 @@ ADOPTION_TIMEOUT_MS = 30_000
 #: have landed on avoided hosts. The number of requests doubles, so this takes about five rounds.
 MISPLACED_MAX = 32
 SEARCH_PAUSE_MS = 300_000
+#: The pause after the held spares have filled the queue (ms). An immediate request would only get
+#: the container that was just released, ahead of all younger applications in the queue.
+FULL_QUEUE_PAUSE_MS = 30_000
 #: A request counts as stuck once a reason for its delay has been reported for this long (ms).
 #: Kubernetes briefly reports a reason for every new pod.
 STUCK_AFTER_MS = 1_000
@@ -298,6 +303,7 @@ class Workers:
         self._relocation = NO_RELOCATION
         #: The number of spares in a row that landed on avoided hosts.
         self._misplaced = 0
+        self._is_search_paused = False
         self._waits_since_ms: int | None = None
 
     def begin(self) -> list[WorkerCommand]:
@@ -352,8 +358,8 @@ class Workers:
         elif self._waits_since_ms is None:
             self._waits_since_ms = at_ms
         needed = max(-(-missing_slots // self.settings.slots), self._below_minimum())
-        lacking = self._spares_lacking()
-        commands = self._release_held(lacking > 0) if needed <= 0 else []
+        commands = self._release_held(self._spares_lacking() > 0) if needed <= 0 else []
+        lacking = self._spares_lacking()  # the release can have paused the search
         # A request for a spare may never be fulfilled, so it does not count toward `needed`.
         spares = [worker for worker in self._waiting() if worker.is_spare]
         regular = [worker for worker in self._waiting() if not worker.is_spare]
@@ -454,7 +460,7 @@ class Workers:
 
     def _may_search(self, avoided: Collection[str]) -> bool:
         has_other_nodes = self.nodes is None or self.nodes > len(avoided)
-        return has_other_nodes and self._misplaced < MISPLACED_MAX
+        return has_other_nodes and not self._is_search_paused
 
     def _held(self) -> list[Worker]:
         return [w for w in self.workers.values() if w.is_spare and w.is_misplaced]
@@ -469,14 +475,21 @@ class Workers:
 
     def _release_held(self, is_searching: bool) -> list[WorkerCommand]:
         """Release the held spares if the search has ended or they leave it no room."""
-        is_blocked = self._framework_reason if self._waiting() else self._remaining_capacity() <= 0
+        is_queue_full = bool(self._waiting() and self._framework_reason)
+        is_blocked = is_queue_full or (not self._waiting() and self._remaining_capacity() <= 0)
         if is_searching and not is_blocked:
             return []
         commands: list[WorkerCommand] = []
         for worker in self._held():
             if worker.state is WorkerState.ALLOCATED or self._below_minimum() < 0:
                 commands += self._release(worker, f"a TaskManager is not needed on {worker.host}")
+        if commands and is_searching and is_queue_full:
+            commands.append(self._pause_search(FULL_QUEUE_PAUSE_MS))
         return commands
+
+    def _pause_search(self, pause_ms: int) -> StartTimer:
+        self._is_search_paused = True
+        return StartTimer(SEARCH_TIMER, pause_ms)
 
     def _cancel(self, waiting: list[Worker], keep: int) -> list[WorkerCommand]:
         surplus = waiting[max(0, keep) :]
@@ -517,11 +530,11 @@ class Workers:
     def _placed(self, worker: Worker) -> list[WorkerCommand]:
         """Count a spare whose host has just become known toward the limit of the search."""
         worker.is_misplaced = worker.is_spare and worker.host in self._relocation.hosts
-        if not worker.is_spare or self._misplaced >= MISPLACED_MAX:
+        if not worker.is_spare or self._is_search_paused:
             return []
         self._misplaced = self._misplaced + 1 if worker.is_misplaced else 0
         is_futile = self._misplaced == MISPLACED_MAX
-        return [StartTimer(SEARCH_TIMER, SEARCH_PAUSE_MS)] if is_futile else []
+        return [self._pause_search(SEARCH_PAUSE_MS)] if is_futile else []
 
     def _registered(self, worker: Worker) -> list[WorkerCommand]:
         commands = self._placed(worker) if worker.state is WorkerState.REQUESTED else []
@@ -553,7 +566,7 @@ class Workers:
             self._paused_until_ms = None
             return []
         if event.key == SEARCH_TIMER:
-            self._misplaced = 0
+            self._misplaced, self._is_search_paused = 0, False
             return []
         worker = self.workers.get(worker_id)
         if worker is None:

@@ -17,8 +17,8 @@ class Search:
         self.workers = w.Workers(w.WorkerSettings(slots=1, slots_max=slots_max, prefix="w"))
         self.settle()
 
-    def settle(self, missing: int = 0) -> None:
-        self.workers.settle(missing, 0, ONE_SLOT)
+    def settle(self, missing: int = 0) -> list[w.WorkerCommand]:
+        return self.workers.settle(missing, 0, ONE_SLOT)
 
     def hosts(self) -> list[str]:
         """Return the host of each worker, which is "" for a pending request."""
@@ -52,13 +52,32 @@ def test_futile_search_releases_its_containers_and_pauses() -> None:
     assert search.hosts() == [""]
 
 
-def test_held_spares_are_released_when_the_queue_is_full() -> None:
+def test_search_that_fills_the_queue_leaves_it_to_other_applications_for_a_while() -> None:
+    search = Search()
+    search.allocate("bad")
+    search.workers.handle(w.WorkersWait("queue default is full"))
+    assert w.StartTimer(w.SEARCH_TIMER, w.FULL_QUEUE_PAUSE_MS) in search.settle()
+    assert not search.workers.expects_worker_outside(BAD, w.STUCK_AFTER_MS)
+    search.workers.handle(w.WorkersWait(""))
+    assert (search.settle(), search.hosts()) == ([], [])
+    search.workers.handle(w.WorkerTimer(w.SEARCH_TIMER, w.FULL_QUEUE_PAUSE_MS))
+    search.settle()
+    assert search.hosts() == [""]
+
+
+def test_request_in_a_queue_that_others_have_filled_stays_pending() -> None:
+    search = Search()
+    search.workers.handle(w.WorkersWait("queue default is full"))
+    assert (search.settle(), search.hosts()) == ([], [""])
+    assert not search.workers.expects_worker_outside(BAD, w.STUCK_AFTER_MS)
+
+
+def test_paused_search_does_not_delay_a_job_that_waits_for_slots() -> None:
     search = Search()
     search.allocate("bad")
     search.workers.handle(w.WorkersWait("queue default is full"))
     search.settle()
-    assert search.hosts() == [""]
-    assert not search.workers.expects_worker_outside(BAD, w.STUCK_AFTER_MS)
+    assert search.settle(missing=1) == [w.RequestWorker("w4", BAD, is_spare=False)]
 
 
 def test_no_spare_is_requested_if_the_cluster_has_no_other_node() -> None:

@@ -13,9 +13,8 @@ clusters have no resource framework and do not use this module.
 A job that needs to leave a host (`Relocation`) causes requests for *spare* workers on other hosts.
 skein cannot restrict a single YARN request to certain nodes, so a spare may land on an avoided
 host. It is then *held*, so that it occupies that node while more spares are requested, and is
-released when the search ends. Spares never delay the workers that waiting jobs need. If the held
-spares have filled the queue, the search releases them and pauses, so that other applications get
-their turn.
+released when the search ends. If the held spares leave no room for another, the search releases
+them and *backs off* before its next round. Spares never delay the workers that waiting jobs need.
 """
 
 from __future__ import annotations
@@ -37,6 +36,8 @@ IDLE_TIMER = "worker-idle"
 RETRY_TIMER: TimerKey = ("worker-retry", "")
 #: The key of the timer that ends the pause after an unsuccessful search for another node.
 SEARCH_TIMER: TimerKey = ("worker-search", "")
+#: The key of the timer that ends the backoff between two rounds of that search.
+BACKOFF_TIMER: TimerKey = ("worker-backoff", "")
 
 #: The window in which failed TaskManager starts are counted (ms). It is one minute, because
 #: resourcemanager.start-worker.max-failure-rate is specified in failures per minute.
@@ -55,9 +56,10 @@ ADOPTION_TIMEOUT_MS = 30_000
 #: have landed on avoided hosts. The number of requests doubles, so this takes about five rounds.
 MISPLACED_MAX = 32
 SEARCH_PAUSE_MS = 300_000
-#: The pause after the held spares have filled the queue (ms). An immediate request would only get
-#: the container that was just released, ahead of all younger applications in the queue.
-FULL_QUEUE_PAUSE_MS = 30_000
+#: The backoff after the search has released its spares for lack of room (ms). In a full queue, an
+#: immediate request would get the same container again, ahead of all younger applications. YARN
+#: frees a released container within about five seconds.
+SEARCH_BACKOFF_MS = 10_000
 #: A request counts as stuck once a reason for its delay has been reported for this long (ms).
 #: Kubernetes briefly reports a reason for every new pod.
 STUCK_AFTER_MS = 1_000
@@ -303,7 +305,7 @@ class Workers:
         self._relocation = NO_RELOCATION
         #: The number of spares in a row that landed on avoided hosts.
         self._misplaced = 0
-        self._is_search_paused = False
+        self._is_backing_off = False
         self._waits_since_ms: int | None = None
 
     def begin(self) -> list[WorkerCommand]:
@@ -359,7 +361,7 @@ class Workers:
             self._waits_since_ms = at_ms
         needed = max(-(-missing_slots // self.settings.slots), self._below_minimum())
         commands = self._release_held(self._spares_lacking() > 0) if needed <= 0 else []
-        lacking = self._spares_lacking()  # the release can have paused the search
+        lacking = self._spares_lacking()  # the release can have started a backoff
         # A request for a spare may never be fulfilled, so it does not count toward `needed`.
         spares = [worker for worker in self._waiting() if worker.is_spare]
         regular = [worker for worker in self._waiting() if not worker.is_spare]
@@ -460,7 +462,7 @@ class Workers:
 
     def _may_search(self, avoided: Collection[str]) -> bool:
         has_other_nodes = self.nodes is None or self.nodes > len(avoided)
-        return has_other_nodes and not self._is_search_paused
+        return has_other_nodes and self._misplaced < MISPLACED_MAX
 
     def _held(self) -> list[Worker]:
         return [w for w in self.workers.values() if w.is_spare and w.is_misplaced]
@@ -468,28 +470,24 @@ class Workers:
     def _spares_lacking(self) -> int:
         """Return how many more containers the relocation needs on other hosts."""
         relocation = self._relocation
-        if not self._may_search(relocation.hosts):
+        if self._is_backing_off or not self._may_search(relocation.hosts):
             return 0
         needed = -(-(relocation.slots - relocation.free) // self.settings.slots)
         return max(0, needed - self._starting_outside(relocation.hosts))
 
     def _release_held(self, is_searching: bool) -> list[WorkerCommand]:
         """Release the held spares if the search has ended or they leave it no room."""
-        is_queue_full = bool(self._waiting() and self._framework_reason)
-        is_blocked = is_queue_full or (not self._waiting() and self._remaining_capacity() <= 0)
+        is_blocked = self._framework_reason if self._waiting() else self._remaining_capacity() <= 0
         if is_searching and not is_blocked:
             return []
         commands: list[WorkerCommand] = []
         for worker in self._held():
             if worker.state is WorkerState.ALLOCATED or self._below_minimum() < 0:
                 commands += self._release(worker, f"a TaskManager is not needed on {worker.host}")
-        if commands and is_searching and is_queue_full:
-            commands.append(self._pause_search(FULL_QUEUE_PAUSE_MS))
+        if commands and is_searching:
+            self._is_backing_off = True
+            commands.append(StartTimer(BACKOFF_TIMER, SEARCH_BACKOFF_MS))
         return commands
-
-    def _pause_search(self, pause_ms: int) -> StartTimer:
-        self._is_search_paused = True
-        return StartTimer(SEARCH_TIMER, pause_ms)
 
     def _cancel(self, waiting: list[Worker], keep: int) -> list[WorkerCommand]:
         surplus = waiting[max(0, keep) :]
@@ -530,11 +528,11 @@ class Workers:
     def _placed(self, worker: Worker) -> list[WorkerCommand]:
         """Count a spare whose host has just become known toward the limit of the search."""
         worker.is_misplaced = worker.is_spare and worker.host in self._relocation.hosts
-        if not worker.is_spare or self._is_search_paused:
+        if not worker.is_spare or self._misplaced >= MISPLACED_MAX:
             return []
         self._misplaced = self._misplaced + 1 if worker.is_misplaced else 0
         is_futile = self._misplaced == MISPLACED_MAX
-        return [self._pause_search(SEARCH_PAUSE_MS)] if is_futile else []
+        return [StartTimer(SEARCH_TIMER, SEARCH_PAUSE_MS)] if is_futile else []
 
     def _registered(self, worker: Worker) -> list[WorkerCommand]:
         commands = self._placed(worker) if worker.state is WorkerState.REQUESTED else []
@@ -566,7 +564,10 @@ class Workers:
             self._paused_until_ms = None
             return []
         if event.key == SEARCH_TIMER:
-            self._misplaced, self._is_search_paused = 0, False
+            self._misplaced = 0
+            return []
+        if event.key == BACKOFF_TIMER:
+            self._is_backing_off = False
             return []
         worker = self.workers.get(worker_id)
         if worker is None:

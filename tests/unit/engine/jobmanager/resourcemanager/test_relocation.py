@@ -20,6 +20,10 @@ class Search:
     def settle(self, missing: int = 0) -> list[w.WorkerCommand]:
         return self.workers.settle(missing, 0, ONE_SLOT)
 
+    def end_backoff(self) -> None:
+        self.workers.handle(w.WorkerTimer(w.BACKOFF_TIMER, 0))
+        self.settle()
+
     def hosts(self) -> list[str]:
         """Return the host of each worker, which is "" for a pending request."""
         return [worker.host for worker in self.workers.workers.values()]
@@ -56,12 +60,11 @@ def test_search_that_fills_the_queue_leaves_it_to_other_applications_for_a_while
     search = Search()
     search.allocate("bad")
     search.workers.handle(w.WorkersWait("queue default is full"))
-    assert w.StartTimer(w.SEARCH_TIMER, w.FULL_QUEUE_PAUSE_MS) in search.settle()
-    assert not search.workers.expects_worker_outside(BAD, w.STUCK_AFTER_MS)
+    assert w.StartTimer(w.BACKOFF_TIMER, w.SEARCH_BACKOFF_MS) in search.settle()
+    assert search.workers.expects_worker_outside(BAD, w.STUCK_AFTER_MS)  # a last restart waits
     search.workers.handle(w.WorkersWait(""))
     assert (search.settle(), search.hosts()) == ([], [])
-    search.workers.handle(w.WorkerTimer(w.SEARCH_TIMER, w.FULL_QUEUE_PAUSE_MS))
-    search.settle()
+    search.end_backoff()
     assert search.hosts() == [""]
 
 
@@ -72,7 +75,7 @@ def test_request_in_a_queue_that_others_have_filled_stays_pending() -> None:
     assert not search.workers.expects_worker_outside(BAD, w.STUCK_AFTER_MS)
 
 
-def test_paused_search_does_not_delay_a_job_that_waits_for_slots() -> None:
+def test_backoff_does_not_delay_a_job_that_waits_for_slots() -> None:
     search = Search()
     search.allocate("bad")
     search.workers.handle(w.WorkersWait("queue default is full"))
@@ -91,7 +94,18 @@ def test_search_stays_within_the_slot_limit() -> None:
     search.allocate("bad")
     assert search.hosts() == ["bad", ""]
     search.allocate("bad")
+    assert search.hosts() == []
+    search.end_backoff()
     assert search.hosts() == [""]
+
+
+def test_misplaced_spares_count_across_backoffs() -> None:
+    search = Search(slots_max=1)
+    for _ in range(w.MISPLACED_MAX):
+        assert search.hosts() == [""]
+        search.allocate("bad")
+        search.end_backoff()
+    assert search.hosts() == []
 
 
 def test_request_for_a_spare_yields_to_a_job_that_waits_for_slots() -> None:

@@ -83,6 +83,8 @@ class Soak:
         problems = faults.result()
         if any(start_s > self._calm_s for start_s in self._streaming.savepoint_failures):
             problems.append("a savepoint failed without a fault")
+        if any(start_s > self._calm_s for start_s in self._batch.rejections):
+            problems.append("a batch job was rejected without a fault")
         for workload in (self._pipeline, self._streaming, self._batch):
             problems += workload.finish()
             problems += self._audit(workload)

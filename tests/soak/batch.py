@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import time
 from pathlib import Path
@@ -22,6 +23,8 @@ _PARALLELISM: Final = 6
 _PAUSE_S: Final = 30
 #: The queue shrinks to this much less than it uses, which is less than one TaskManager.
 _DEFICIT_MIB: Final = 1536
+#: The output of a submission that has failed because the JobManager could not write to HDFS.
+_STORE_FAILURE: Final = re.compile(r"error: .*hdfs://\S*/high-availability/")
 _EXPECTED: Final = """
     SELECT n % 6000 AS k, sum(n), run
     FROM (SELECT sum(n) AS n FROM numbers GROUP BY pad), range(1, {runs} + 1) AS runs(run)
@@ -36,11 +39,13 @@ class Batch:
     Attributes:
         catalog, database: The location of the output table.
         is_idle: Whether the session is between two jobs.
+        rejections: The times at which the session could not store a submitted job on HDFS.
     """
 
     def __init__(self, cluster: Cluster, seed: int) -> None:
         self.catalog, self.database = cluster.catalog, "batch"
         self.is_idle = False
+        self.rejections: list[float] = []
         self._cluster = cluster
         self._random = Random(seed)
         self._runs = self._interrupted_runs = 0
@@ -72,11 +77,19 @@ class Batch:
             *("--catalog", self.catalog["uri"], "--warehouse", self.catalog["warehouse"]),
             *("--retention-ms", RETENTION_S * 1000),
         ]
-        client = host.start(command, log_name)
+        (host.directory / log_name).unlink(missing_ok=True)
+        start_s, client = time.monotonic(), host.start(command, log_name)
         self._await_tasks(client, earlier_ids, self._random.randrange(_PARALLELISM * 3 // 2))
         preempted = self._preempt(client)
         session.wait_for(lambda: client.poll() is not None, "the end of a job")
-        assert client.returncode == 0, (host.directory / log_name).read_text()
+        output = (host.directory / log_name).read_text()
+        if client.returncode and _STORE_FAILURE.match(output):
+            # Every block needs both DataNodes. If the job ran anyway, its rows will be duplicates.
+            log(f"Batch job {self._runs} was rejected: {output.strip()}")
+            self.rejections.append(start_s)
+            self._runs -= 1
+            return
+        assert client.returncode == 0, output
         job = session.jobs()[-1]
         self._interrupted_runs += bool(preempted and job["restarts"])
         log(

@@ -10,11 +10,11 @@ import os
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 from flowyarn.errors import FlowyarnError
 from flowyarn.hadoop.archive_leases import remove_unused, renew_lease
-from flowyarn.hadoop.hdfs import set_permission, translated
+from flowyarn.hadoop.hdfs import set_permission, translated, write_file
 from flowyarn.system.clock import SystemClock
 from flowyarn.system.ids import random_id
 
@@ -133,10 +133,12 @@ class ArchiveStore:
 
     def _copy(self, path: Path, target: str, description: str) -> None:
         total = os.path.getsize(path)
-        copied_bytes = 0
         report = throttle_reports(self._report)
-        with open(path, "rb") as source, self._filesystem.open(target, "wb") as sink:
-            while block := source.read(_BLOCK_BYTES):
-                sink.write(block)
-                copied_bytes += len(block)
-                report(f"uploading {description}: {copied_bytes >> 20} of {total >> 20} MB")
+
+        def fill(sink: BinaryIO) -> None:
+            with open(path, "rb") as source:
+                while block := source.read(_BLOCK_BYTES):
+                    sink.write(block)
+                    report(f"uploading {description}: {source.tell() >> 20} of {total >> 20} MB")
+
+        write_file(self._filesystem, target, fill)

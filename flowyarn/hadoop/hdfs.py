@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar
 from urllib.parse import urlsplit
 
 from flowyarn.errors import (
@@ -59,6 +59,10 @@ _DATA_NODE_TIMEOUT_S = 60
 #: The defaults of `dfs.datanode.address` in Hadoop 3 and Hadoop 2.
 _DATA_NODE_ADDRESSES = ("0.0.0.0:9866", "0.0.0.0:50010")
 
+#: The attempts to write a file. If one of five DataNodes is down, three of five blocks fail. All
+#: attempts then fail for about one in five million files of one block.
+_WRITE_ATTEMPTS = 30
+
 #: The minimum time to wait for HDFS to leave safe mode, in seconds. Safe mode lasts about 30
 #: seconds after startup.
 SAFE_MODE_TIMEOUT_S = 60
@@ -98,6 +102,10 @@ class HdfsTokenGoneError(HdfsTokenError):
 
 class SafeModeError(ClusterError):
     """The NameNode is in safe mode and rejects changes."""
+
+
+class DataNodeError(ClusterError):
+    """The transfer of a block to or from a DataNode has failed."""
 
 
 class HdfsQuotaError(ClusterError):
@@ -239,16 +247,59 @@ def recover_lease(files: AbstractFileSystem, path: str) -> bool:
         raise translated(error, path) from error
 
 
+def write_with_retries(
+    create: Callable[[], BinaryIO], fill: Callable[[BinaryIO], object], remove: Callable[[], object]
+) -> None:
+    """Write and close a new file, and start over if a DataNode is down.
+
+    By default, the NameNode assigns blocks to a dead DataNode for ten minutes. Hadoop's client then
+    asks for other nodes, but hdfs-native fails. A new file gets a new choice of nodes. No attempt
+    starts after half of the DataNode timeout, so that retries do not multiply that timeout.
+
+    Use this function only for HDFS. In an object store, the upload of a failed attempt can still
+    complete, and would replace the object.
+
+    Args:
+        create: Creates the file.
+        fill: Writes the whole content, once per attempt.
+        remove: Deletes the file of a failed attempt. It is called only if `create` has succeeded.
+    """
+    deadline_s = time.monotonic() + _data_node_timeout_s() / 2
+    for attempt in range(1, _WRITE_ATTEMPTS + 1):
+        file = create()
+        try:
+            fill(file)
+            file.close()
+            return
+        except (DataNodeError, ClusterUnreachableError):
+            if attempt == _WRITE_ATTEMPTS or time.monotonic() >= deadline_s:
+                raise
+            remove()  # before the file is closed, which would wait for the missing replicas
+        finally:
+            with suppress(FlowyarnError, OSError):  # report the original error
+                if not file.closed:
+                    file.close()
+
+
+def write_file(files: AbstractFileSystem, path: str, fill: Callable[[BinaryIO], object]) -> None:
+    """Write a file that no one else writes. On HDFS, `fill` can be called more than once."""
+    if files.protocol in SCHEMES:
+        write_with_retries(lambda: files.open(path, "wb"), fill, lambda: files.rm(path))
+    else:
+        with files.open(path, "wb") as file:
+            fill(file)
+
+
 def write_atomically(files: AbstractFileSystem, path: str, data: bytes) -> None:
     """Write a small file atomically, replacing any existing file.
 
     Raises:
         ClusterError: If the file cannot be written.
     """
-    partial = f"{path}.partial"
+    # An old and a new JobManager can write the same path at the same time.
+    partial = f"{path}.{os.urandom(4).hex()}.partial"
     try:
-        with files.open(partial, "wb") as file:
-            file.write(data)
+        write_file(files, partial, lambda file: file.write(data))
         files.mv(partial, path, overwrite=True)
     except (RuntimeError, OSError) as error:
         if isinstance(error, ClusterError):
@@ -327,11 +378,18 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
             detail=first,
             hint=f"check that hadoop.proxyuser.* allows you to impersonate {proxy_user()}",
         )
+    if text.startswith("DataTransferError"):
+        return DataNodeError(
+            f"the transfer of {path} to or from a DataNode has failed",
+            detail=first,
+            hint="check the DataNodes with `hdfs dfsadmin -report`",
+        )
     if isinstance(error, OSError):
         return ClusterUnreachableError(
             f"HDFS cannot be reached for {path}",
             detail=first,
-            hint="check that the NameNode is running; its address is fs.defaultFS in core-site.xml",
+            hint="check that the NameNode is running (fs.defaultFS in core-site.xml), and that the "
+            "DataNodes can be reached",
         )
     return ClusterError(f"HDFS rejected the request for {path}", detail=first)
 

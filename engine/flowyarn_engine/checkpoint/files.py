@@ -260,16 +260,39 @@ def copy_files(
     transfers = Semaphore(transfers_max)
 
     def copy(pair: tuple[str, str]) -> None:
-        with ExitStack() as closing, transfers:  # the next transfer starts before the file closes
-            if stopped():
-                return
-            chunks, checksum = source.chunks(pair[0]), 0
-            first = next(chunks, b"")  # a missing source must not leave an empty copy
-            file = closing.enter_context(target.open_new(pair[1]))
-            for chunk in chain([first], chunks):
+        path, new = pair
+        chunks: Iterable[bytes] = ()
+        checksum = 0
+
+        def create() -> BinaryIO:
+            nonlocal chunks
+            rest = source.chunks(path)
+            chunks = chain([next(rest, b"")], rest)  # a missing source must not leave an empty copy
+            return target.open_new(new)
+
+        def fill(file: BinaryIO) -> None:
+            nonlocal checksum
+            checksum = 0
+            for chunk in chunks:
                 write_all(file, chunk)
                 if checksums is not None:
                     checksum = zlib_ng.crc32(chunk, checksum)
+            transfer.close()  # the next transfer starts before the file closes
+
+        def start_over() -> None:
+            transfer.close()
+            target.remove(new)
+            transfer.enter_context(transfers)
+
+        with ExitStack() as transfer:
+            transfer.enter_context(transfers)
+            if stopped():
+                return
+            if isinstance(target, HdfsFiles):
+                hdfs.write_with_retries(create, fill, start_over)
+            else:
+                with create() as file:
+                    fill(file)
         if checksums is not None:
             checksums.update(dict.fromkeys(pair, checksum))
 

@@ -51,8 +51,9 @@ class HdfsFiles:
 
     def create(self, path: str, data: bytes) -> None:
         """Write a new file and wait for its replicas to complete. The path must not exist."""
-        with self.open_new(path) as file:
-            file.write(data)
+        hdfs.write_with_retries(
+            lambda: self.open_new(path), lambda file: file.write(data), lambda: self.remove(path)
+        )
 
     def rename(self, source: str, target: str) -> None:
         """Atomically rename a file or directory. The target must not exist."""

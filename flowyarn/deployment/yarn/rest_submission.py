@@ -28,7 +28,7 @@ from flowyarn.deployment.yarn.skein_client import (
 )
 from flowyarn.deployment.yarn.yarn_cluster import skein_directory
 from flowyarn.errors import ClusterError
-from flowyarn.hadoop.hdfs import filesystem
+from flowyarn.hadoop.hdfs import filesystem, write_file
 from flowyarn.hadoop.security.tokens import Token
 
 if TYPE_CHECKING:
@@ -219,8 +219,7 @@ class Uploads:
     def write(self, name: str, data: bytes) -> Resource:
         """Write a file into the application's upload directory and return its `Resource`."""
         url = f"{self.directory}/{name}"
-        with self._files.open(url, "wb") as file:
-            file.write(data)
+        write_file(self._files, url, lambda file: file.write(data))
         return _stat_resource(self._files, url)
 
     def remove(self) -> None:

@@ -12,7 +12,7 @@ from typing import Any, BinaryIO
 import pytest
 from deadline import DEADLINE_S
 
-from flowyarn.errors import FlowyarnError
+from flowyarn.errors import ClusterUnreachableError, FlowyarnError
 from flowyarn_engine.checkpoint.files import COPIES_MAX, LocalFiles, copy_files
 
 
@@ -65,3 +65,26 @@ def test_stopped_copy_starts_no_waiting_transfer(tmp_path: Path) -> None:
     paths = [(str(tmp_path / "file"), f"copy-{n}") for n in range(COPIES_MAX)]
     copy_files(LocalFiles(), storage, paths, lambda: "written" in storage.events, transfers_max=1)  # type: ignore[arg-type]
     assert len(storage.contents) == 1
+
+
+def test_failed_copy_is_not_repeated_outside_hdfs(tmp_path: Path) -> None:
+    """In an object store, the first upload could still complete and replace the second."""
+    opened = []
+
+    class TimingOut(io.BytesIO):
+        def write(self, data: Any) -> int:
+            raise ClusterUnreachableError("the request has timed out")
+
+    class Storage:
+        def open_new(self, path: str) -> BinaryIO:
+            opened.append(path)
+            return TimingOut()
+
+        def remove(self, path: str) -> None:
+            pass
+
+    (tmp_path / "source").write_bytes(b"content")
+    target: Any = Storage()
+    with pytest.raises(ClusterUnreachableError):
+        copy_files(LocalFiles(), target, [(str(tmp_path / "source"), "s3://bucket/copy")])
+    assert opened == ["s3://bucket/copy"]

@@ -59,9 +59,10 @@ _DATA_NODE_TIMEOUT_S = 60
 #: The defaults of `dfs.datanode.address` in Hadoop 3 and Hadoop 2.
 _DATA_NODE_ADDRESSES = ("0.0.0.0:9866", "0.0.0.0:50010")
 
-#: The attempts to write a file. If one of five DataNodes is down, three of five blocks fail. All
-#: attempts then fail for about one in five million files of one block.
-_WRITE_ATTEMPTS = 30
+#: The attempts to write a file, and the amount by which the pause between two attempts grows. The
+#: NameNode avoids busy DataNodes, so it can choose the dead one until the next heartbeats arrive.
+_WRITE_ATTEMPTS = 40
+_WRITE_PAUSE_STEP_S = 0.03
 
 #: The minimum time to wait for HDFS to leave safe mode, in seconds. Safe mode lasts about 30
 #: seconds after startup.
@@ -248,7 +249,10 @@ def recover_lease(files: AbstractFileSystem, path: str) -> bool:
 
 
 def write_with_retries(
-    create: Callable[[], BinaryIO], fill: Callable[[BinaryIO], object], remove: Callable[[], object]
+    create: Callable[[], BinaryIO],
+    fill: Callable[[BinaryIO], object],
+    remove: Callable[[], object],
+    stopped: Callable[[], bool] = lambda: False,
 ) -> None:
     """Write and close a new file, and start over if a DataNode is down.
 
@@ -263,6 +267,7 @@ def write_with_retries(
         create: Creates the file.
         fill: Writes the whole content, once per attempt.
         remove: Deletes the file of a failed attempt. It is called only if `create` has succeeded.
+        stopped: Returns true to prevent further attempts.
     """
     deadline_s = time.monotonic() + _data_node_timeout_s() / 2
     for attempt in range(1, _WRITE_ATTEMPTS + 1):
@@ -272,13 +277,14 @@ def write_with_retries(
             file.close()
             return
         except (DataNodeError, ClusterUnreachableError):
-            if attempt == _WRITE_ATTEMPTS or time.monotonic() >= deadline_s:
+            if attempt == _WRITE_ATTEMPTS or time.monotonic() >= deadline_s or stopped():
                 raise
             remove()  # before the file is closed, which would wait for the missing replicas
         finally:
             with suppress(FlowyarnError, OSError):  # report the original error
                 if not file.closed:
                     file.close()
+        time.sleep(attempt * _WRITE_PAUSE_STEP_S)
 
 
 def write_file(files: AbstractFileSystem, path: str, fill: Callable[[BinaryIO], object]) -> None:

@@ -18,8 +18,9 @@ from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of
 
 pytestmark = pytest.mark.extended
 
-#: Three of five attempts fail, so a way of writing without retries hardly ever passes.
-SIZES = [10, 1_000, 100_000, 3_000_000, 20_000_000] * 2
+#: Most attempts fail, so a way of writing without retries hardly ever passes.
+#: The files are small, because hdfs-native sometimes stalls in the failing write of a large file.
+SIZES = [10, 1_000, 100_000, 500_000, 1_500_000] * 2
 
 
 def write_and_read(url: str, local: Path) -> None:

@@ -289,7 +289,7 @@ def copy_files(
             if stopped():
                 return
             if isinstance(target, HdfsFiles):
-                hdfs.write_with_retries(create, fill, start_over)
+                hdfs.write_with_retries(create, fill, start_over, stopped)
             else:
                 with create() as file:
                     fill(file)

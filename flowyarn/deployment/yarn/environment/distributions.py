@@ -27,7 +27,7 @@ _TOOLS: Final = re.compile(
 _MARKING_INSTALLERS: Final = ("pip", "uv")
 #: flowyarn's optional dependency groups (extras) that YARN containers do not need. Omitting them
 #: saves space, because the Kubernetes client is large.
-_EXTRAS_ELSEWHERE: Final = {"dev", "docs", "kubernetes"}
+_EXTRAS_ELSEWHERE: Final = {"dev", "kubernetes"}
 _FINDER: Final = re.compile(r"import (__editable___\w+_finder)\b")
 
 
@@ -141,19 +141,21 @@ def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
 def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     """Return the packages that flowyarn needs only for extras that YARN does not use.
 
-    `_EXTRAS_ELSEWHERE` lists these extras. Packages that the user installed explicitly are not
-    returned.
+    `_EXTRAS_ELSEWHERE` lists these extras. An extra counts only if all of its packages are
+    installed. Otherwise, a package has another origin, as scikit-learn has in
+    `xgboost[scikit-learn]`. Packages that the user installed explicitly are not returned.
     """
     if "flowyarn" not in installed:
         return set()
     distribution = installed["flowyarn"]
     extras = {"", *distribution.metadata.get_all("Provides-Extra", ())}
     needed_here = set(_requirements(distribution, extras - _EXTRAS_ELSEWHERE))
-    return {
-        name
-        for name in _requirements(distribution, _EXTRAS_ELSEWHERE)
-        if name not in needed_here and name in installed and not _requested(installed[name])
-    }
+    needed_elsewhere: set[str] = set()
+    for extra in _EXTRAS_ELSEWHERE:
+        names = set(_requirements(distribution, [extra])) - needed_here
+        if names <= installed.keys():
+            needed_elsewhere |= names
+    return {name for name in needed_elsewhere if not _requested(installed[name])}
 
 
 def _requirements(

@@ -66,6 +66,18 @@ def test_dev_and_kubernetes_extras_are_excluded_unless_requested_or_required(
     assert scan_distributions([tmp_path]).left_out == ["browser", "driver", "pods"]
 
 
+def test_package_of_the_dev_extra_is_included_if_that_extra_is_not_installed(
+    tmp_path: Path,
+) -> None:
+    dev = [f"{name}; extra == 'dev'" for name in ("browser", "models")]
+    install(tmp_path, "flowyarn", *dev, "pods; extra == 'kubernetes'")
+    install(tmp_path, "booster", "models; extra == 'models'", requested=True)
+    install(tmp_path, "models", "algebra")
+    install(tmp_path, "algebra")
+    install(tmp_path, "pods")
+    assert scan_distributions([tmp_path]).left_out == ["pods"]
+
+
 def test_dependency_scan_honors_environment_markers_and_tolerates_invalid_versions(
     tmp_path: Path,
 ) -> None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import ast
+import functools
 import json
 import os
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import asdict, dataclass, field
 from importlib import metadata
 from pathlib import Path
@@ -115,9 +116,9 @@ def editable_sources(pth: Path) -> tuple[dict[str, Path], list[str]]:
 def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     needed_by: dict[str, set[str]] = {name: set() for name in installed}
     for name, distribution in installed.items():
-        for needed in _requirements(distribution):
-            if needed in needed_by:
-                needed_by[needed].add(name)
+        for needed in _dependencies(name, distribution, installed.keys()) - {name}:
+            needed_by[needed].add(name)
+    required = {name for distribution in installed.values() for name in _requirements(distribution)}
     excluded = {name for name in installed if _TOOLS.fullmatch(name)}
     excluded |= {name for name in _needed_elsewhere(installed) if not needed_by[name]}
     while True:
@@ -129,7 +130,7 @@ def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
             name
             for name, users in needed_by.items()
             if name not in excluded
-            and users
+            and name in required
             and users <= excluded
             and not _requested(installed[name])
         }
@@ -138,12 +139,31 @@ def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
         excluded = (excluded - restored) if restored else (excluded | orphaned)
 
 
+def _dependencies(
+    name: str, distribution: metadata.PathDistribution, installed: Set[str]
+) -> set[str]:
+    """Return the installed packages that a distribution can need in a container.
+
+    Installers do not record which extras were requested, so every extra counts whose packages are
+    all installed. An extra with a development tool, typically named `test`, does not count.
+    """
+    required = set(_requirements(distribution))
+    dependencies = required & installed
+    for extra in distribution.metadata.get_all("Provides-Extra", ()):
+        if name == "flowyarn" and extra in _EXTRAS_ELSEWHERE:
+            continue
+        optional = set(_requirements(distribution, [extra])) - required
+        if optional <= installed and not any(map(_TOOLS.fullmatch, optional)):
+            dependencies |= optional
+    return dependencies
+
+
 def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     """Return the packages that flowyarn needs only for extras that YARN does not use.
 
     `_EXTRAS_ELSEWHERE` lists these extras. An extra counts only if all of its packages are
-    installed. Otherwise, a package has another origin, as scikit-learn has in
-    `xgboost[scikit-learn]`. Packages that the user installed explicitly are not returned.
+    installed, because otherwise they have another origin. Packages that the user installed
+    explicitly are not returned.
     """
     if "flowyarn" not in installed:
         return set()
@@ -165,16 +185,23 @@ def _requirements(
 
     The dependencies of the given `extras` are included.
     """
-    for text in distribution.requires or ():
-        try:
-            requirement = Requirement(text)
-        except InvalidRequirement:
-            # Some old packages declare version specifiers that only old versions of pip accepted.
-            # Parse only the package name.
-            requirement = Requirement(re.split(r"[^\w.-]", text.strip())[0])
+    for requirement in _declared_requirements(distribution):
         marker = requirement.marker
         if marker is None or any(marker.evaluate({"extra": extra}) for extra in extras):
             yield canonicalize_name(requirement.name)
+
+
+@functools.cache
+def _declared_requirements(distribution: metadata.PathDistribution) -> list[Requirement]:
+    requirements = []
+    for text in distribution.requires or ():
+        try:
+            requirements.append(Requirement(text))
+        except InvalidRequirement:
+            # Some old packages declare version specifiers that only old versions of pip accepted.
+            # Parse only the package name.
+            requirements.append(Requirement(re.split(r"[^\w.-]", text.strip())[0]))
+    return requirements
 
 
 def _requested(distribution: metadata.PathDistribution) -> bool:

@@ -71,11 +71,27 @@ def test_package_of_the_dev_extra_is_included_if_that_extra_is_not_installed(
 ) -> None:
     dev = [f"{name}; extra == 'dev'" for name in ("browser", "models")]
     install(tmp_path, "flowyarn", *dev, "pods; extra == 'kubernetes'")
-    install(tmp_path, "booster", "models; extra == 'models'", requested=True)
     install(tmp_path, "models", "algebra")
     install(tmp_path, "algebra")
     install(tmp_path, "pods")
     assert scan_distributions([tmp_path]).left_out == ["pods"]
+
+
+def test_packages_of_completely_installed_extras_are_included(tmp_path: Path) -> None:
+    extras = ["pods; extra == 'kubernetes'", "broker[registry]; extra == 'registry'"]
+    install(tmp_path, "flowyarn", *extras, "models; extra == 'dev'", "pytest; extra == 'dev'")
+    install(tmp_path, "pods", "attrs", "yaml", "fixtures")
+    install(
+        tmp_path,
+        "broker",
+        "attrs; extra == 'registry'",
+        *(f"{name}; extra == 'rules'" for name in ("yaml", "missing")),
+        *(f"{name}; extra == 'test'" for name in ("fixtures", "pytest")),
+    )
+    install(tmp_path, "booster", "models; extra == 'models'", requested=True)
+    for name in ("attrs", "yaml", "fixtures", "models", "pytest"):
+        install(tmp_path, name)
+    assert scan_distributions([tmp_path]).left_out == ["fixtures", "pods", "pytest", "yaml"]
 
 
 def test_dependency_scan_honors_environment_markers_and_tolerates_invalid_versions(

@@ -249,16 +249,13 @@ def recover_lease(files: AbstractFileSystem, path: str) -> bool:
 
 
 def write_with_retries(
-    create: Callable[[], BinaryIO],
-    fill: Callable[[BinaryIO], object],
-    remove: Callable[[], object],
-    stopped: Callable[[], bool] = lambda: False,
+    create: Callable[[], BinaryIO], fill: Callable[[BinaryIO], object], remove: Callable[[], object]
 ) -> None:
     """Write and close a new file, and start over if a DataNode is down.
 
     By default, the NameNode assigns blocks to a dead DataNode for ten minutes. Hadoop's client then
-    asks for other nodes, but hdfs-native fails. A new file gets a new choice of nodes. No attempt
-    starts after half of the DataNode timeout, so that retries do not multiply that timeout.
+    asks for other nodes, but hdfs-native fails. A new file gets a new choice of nodes. A failure
+    after half of the DataNode timeout is final, so that retries do not multiply that timeout.
 
     Use this function only for HDFS. In an object store, the upload of a failed attempt can still
     complete, and would replace the object.
@@ -267,7 +264,6 @@ def write_with_retries(
         create: Creates the file.
         fill: Writes the whole content, once per attempt.
         remove: Deletes the file of a failed attempt. It is called only if `create` has succeeded.
-        stopped: Returns true to prevent further attempts.
     """
     deadline_s = time.monotonic() + _data_node_timeout_s() / 2
     for attempt in range(1, _WRITE_ATTEMPTS + 1):
@@ -277,7 +273,7 @@ def write_with_retries(
             file.close()
             return
         except (DataNodeError, ClusterUnreachableError):
-            if attempt == _WRITE_ATTEMPTS or time.monotonic() >= deadline_s or stopped():
+            if attempt == _WRITE_ATTEMPTS or time.monotonic() >= deadline_s:
                 raise
             remove()  # before the file is closed, which would wait for the missing replicas
         finally:

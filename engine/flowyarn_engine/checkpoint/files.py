@@ -237,6 +237,10 @@ class _SyncedFile(io.FileIO):
         super().close()
 
 
+class _CopyStoppedError(Exception):
+    """The caller of `copy_files` no longer needs the file."""
+
+
 def copy_files(
     source: Files,
     target: Files,
@@ -266,6 +270,9 @@ def copy_files(
 
         def create() -> BinaryIO:
             nonlocal chunks
+            transfer.enter_context(transfers)
+            if stopped():
+                raise _CopyStoppedError
             rest = source.chunks(path)
             chunks = chain([next(rest, b"")], rest)  # a missing source must not leave an empty copy
             return target.open_new(new)
@@ -282,19 +289,15 @@ def copy_files(
         def start_over() -> None:
             transfer.close()
             target.remove(new)
-            transfer.enter_context(transfers)
 
-        with ExitStack() as transfer:
-            transfer.enter_context(transfers)
-            if stopped():
-                return
+        with ExitStack() as transfer, suppress(_CopyStoppedError):
             if isinstance(target, HdfsFiles):
-                hdfs.write_with_retries(create, fill, start_over, stopped)
+                hdfs.write_with_retries(create, fill, start_over)
             else:
                 with create() as file:
                     fill(file)
-        if checksums is not None:
-            checksums.update(dict.fromkeys(pair, checksum))
+            if checksums is not None:
+                checksums.update(dict.fromkeys(pair, checksum))
 
     unlinked = [
         (path, new) for path, new in paths if not (stopped() or _link(source, path, target, new))

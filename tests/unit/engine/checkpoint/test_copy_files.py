@@ -14,6 +14,7 @@ from deadline import DEADLINE_S
 
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError
 from flowyarn_engine.checkpoint.files import COPIES_MAX, LocalFiles, copy_files
+from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
 
 
 class SlowStorage:
@@ -88,3 +89,25 @@ def test_failed_copy_is_not_repeated_outside_hdfs(tmp_path: Path) -> None:
     with pytest.raises(ClusterUnreachableError):
         copy_files(LocalFiles(), target, [(str(tmp_path / "source"), "s3://bucket/copy")])
     assert opened == ["s3://bucket/copy"]
+
+
+def test_copy_that_is_stopped_after_a_failed_attempt_is_not_repeated(tmp_path: Path) -> None:
+    steps = []
+
+    class Broken(io.BytesIO):
+        def write(self, data: Any) -> int:
+            raise ClusterUnreachableError("connection refused")
+
+    class Storage(HdfsFiles):
+        def open_new(self, path: str) -> BinaryIO:
+            steps.append("create")
+            return Broken()
+
+        def remove(self, path: str) -> None:
+            steps.append("remove")
+
+    (tmp_path / "source").write_bytes(b"content")
+    paths, checksums = [(str(tmp_path / "source"), "hdfs:///copy")], dict[str, int]()
+    copy_files(LocalFiles(), Storage(), paths, lambda: "remove" in steps, checksums)
+    assert steps == ["create", "remove"]
+    assert not checksums

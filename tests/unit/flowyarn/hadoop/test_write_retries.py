@@ -42,12 +42,6 @@ def test_failure_of_a_data_node_replaces_the_file() -> None:
     assert all(file.closed for file in attempts.files)
 
 
-def test_stopped_write_is_not_retried() -> None:
-    attempts = Attempts(BROKEN)
-    with pytest.raises(hdfs.DataNodeError):
-        hdfs.write_with_retries(attempts.create, attempts.fill, print, stopped=lambda: True)
-
-
 def test_attempts_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hdfs, "_WRITE_PAUSE_STEP_S", 0)
     with pytest.raises(hdfs.DataNodeError):

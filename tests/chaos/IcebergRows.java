@@ -28,8 +28,9 @@ import org.apache.iceberg.io.OutputFile;
 import org.apache.iceberg.util.ByteBuffers;
 
 /**
- * Reads Iceberg tables. Each input line has a metadata file, a snapshot ID and column names,
- * separated by tabs. The response is one line: a JSON list of rows, or an error. See lake_readers.py.
+ * Reads Iceberg tables. Each input line has a metadata file, a snapshot ID or "current", and column
+ * names, separated by tabs. The response is one line: a JSON list of rows, or an error. See
+ * lake_readers.py.
  */
 public class IcebergRows {
     public static void main(String[] arguments) throws Exception {
@@ -39,7 +40,7 @@ public class IcebergRows {
         for (String request; (request = requests.readLine()) != null; ) {
             var words = Arrays.asList(request.split("\t"));
             try {
-                var rows = read(words.get(0), Long.parseLong(words.get(1)), words.subList(2, words.size()));
+                var rows = read(words.get(0), words.get(1), words.subList(2, words.size()));
                 answers.println(json.writeValueAsString(rows));
             } catch (Exception error) {
                 error.printStackTrace();
@@ -49,11 +50,13 @@ public class IcebergRows {
         System.exit(0);
     }
 
-    static List<Object> read(String metadata, long snapshot, List<String> columns) throws Exception {
+    static List<Object> read(String metadata, String snapshot, List<String> columns) throws Exception {
         FileIO files = metadata.startsWith("hdfs:") ? new HadoopFileIO(new Configuration()) : new LocalFiles();
         var table = new BaseTable(new StaticTableOperations(metadata, files), "table");
         var rows = new ArrayList<Object>();
-        try (var records = IcebergGenerics.read(table).useSnapshot(snapshot).select(columns).build()) {
+        var scan = IcebergGenerics.read(table);
+        if (!snapshot.equals("current")) scan = scan.useSnapshot(Long.parseLong(snapshot));
+        try (var records = scan.select(columns).build()) {
             for (var record : records) {
                 rows.add(columns.stream().map(column -> plain(record.getField(column))).toList());
             }

@@ -58,15 +58,25 @@ class IcebergReader:
         self._process = process
         self._log = log
 
-    def read(self, metadata_location: str, snapshot_id: int, columns: Sequence[str]) -> Rows:
-        """Return the rows of a snapshot."""
+    def read(self, metadata_location: str, columns: Sequence[str]) -> Rows:
+        """Return the current rows of a table, with its current schema."""
+        return self._request(metadata_location, "current", columns)
+
+    def read_snapshot(
+        self, metadata_location: str, snapshot_id: int, columns: Sequence[str]
+    ) -> Rows:
+        """Return the rows of a snapshot, with the schema that the table had at that time.
+
+        A schema change creates no snapshot, so even the latest snapshot can have old column names.
+        """
+        return self._request(metadata_location, str(snapshot_id), columns)
+
+    def _request(self, metadata_location: str, snapshot: str, columns: Sequence[str]) -> Rows:
         assert self._process.stdin is not None and self._process.stdout is not None
-        print(
-            metadata_location, snapshot_id, *columns, sep="\t", file=self._process.stdin, flush=True
-        )
+        print(metadata_location, snapshot, *columns, sep="\t", file=self._process.stdin, flush=True)
         answer = self._process.stdout.readline()
         assert answer.startswith("["), (
-            f"cannot read snapshot {snapshot_id} of {metadata_location}: "
+            f"cannot read snapshot {snapshot} of {metadata_location}: "
             f"{answer or Path(self._log.name).read_text()[-3000:]}"
         )
         return list(map(plain, json.loads(answer)))

@@ -173,11 +173,9 @@ class LakeTrial(Trial):
 
     def _wrong_tables(self) -> list[str]:
         table = iceberg(self.directory).load()
-        snapshot = table.current_snapshot()
-        assert snapshot is not None
         with iceberg_reader() as reader:
             contents = {
-                "iceberg": reader.read(table.metadata_location, snapshot.snapshot_id, _COLUMNS),
+                "iceberg": reader.read(table.metadata_location, _COLUMNS),
                 "delta": read_delta(delta(self.directory), _COLUMNS),
             }
         copies = [(record.key, record.number) for record in records(self.count)]

@@ -79,7 +79,7 @@ class IcebergMirror(MirrorTable):
         ]
 
     def read(self, version: Version, columns: Sequence[str]) -> Rows:
-        return self._reader.read(self._load().metadata_location, version.id, columns)
+        return self._reader.read_snapshot(self._load().metadata_location, version.id, columns)
 
     def _load(self) -> Table:
         return self._catalog.load_table("chaos.mirror")

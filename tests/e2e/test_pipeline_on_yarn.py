@@ -133,9 +133,9 @@ def test_200_tables_stay_exact_with_level_memory(
     with iceberg_reader() as reader:
         for name, rows in database.tables().items():
             table = catalog.load_table((database.name, name))
-            snapshot_id, columns = table.metadata.current_snapshot_id, table.schema().column_names
-            assert snapshot_id is not None and columns == list(rows[0])
-            actual = sorted(reader.read(table.metadata_location, snapshot_id, columns))
+            columns = table.schema().column_names
+            assert columns == list(rows[0])
+            actual = sorted(reader.read(table.metadata_location, columns))
             assert actual == [tuple(row.values()) for row in rows], name
     for container, sizes in samples.items():
         _, middle, last = thirds(sizes)

@@ -77,12 +77,10 @@ def _difference(
 ) -> str:
     if table is None or rows is None:
         return "is missing" if table is None else "should not exist"
-    columns, snapshot_id = table.schema().column_names, table.metadata.current_snapshot_id
+    columns = table.schema().column_names
     if rows and columns != list(rows[0]):
         return f"has the columns {columns}, not {list(rows[0])}"
-    actual = Counter(
-        reader.read(table.metadata_location, snapshot_id, columns) if snapshot_id else ()
-    )
+    actual = Counter(reader.read(table.metadata_location, columns))
     expected = Counter(tuple(row.values()) for row in rows)
     missing, surplus = list(expected - actual), list(actual - expected)
     if not missing and not surplus:

@@ -54,8 +54,8 @@ class Batch:
         file = cluster.network.directory / "numbers.parquet"
         pq.write_table(self._numbers, file, row_group_size=_ROWS // 12)
         cluster.run("hdfs", "dfs", "-put", file, "/numbers.parquet")
-        command = "yarn-session", "-d", "-Dslotmanager.number-of-slots.max=2"
-        self.application = Application(cluster, "batch", *command)
+        options = "-Dslotmanager.number-of-slots.max=2", f"-Djobstore.expiration-time={RETENTION_S}"
+        self.application = Application(cluster, "batch", "yarn-session", "-d", *options)
 
     def run_jobs(self, end_s: float) -> None:
         """Run jobs until the end of the input."""

@@ -28,7 +28,8 @@ PROGRESS_TIMEOUT_S: Final = 600
 QUEUES: Final = {"default": (99, 100), "other": (1, 100)}
 #: The HDFS directories of all output tables and of all savepoints.
 WAREHOUSE, SAVEPOINTS = "/warehouse", "/savepoints"
-#: The retention of Iceberg snapshots. With the default of five days, none would expire.
+#: The retention of Iceberg snapshots and of a session's finished jobs. With the defaults of five
+#: days and one hour, none would expire during a run.
 RETENTION_S: Final = 120
 
 _HADOOP_RELEASE: Final = "3.1.4"

@@ -76,6 +76,10 @@ _VIEW_CACHE_BYTES: Final = 8 << 20
 #: this file, and RocksDB's default is 1 GiB.
 _MANIFEST_BYTES_MAX: Final = 4 << 20
 
+#: The size at which RocksDB replaces its `LOG` file, which by default has no limit. Every
+#: checkpoint adds several kilobytes.
+_LOG_BYTES_MAX: Final = 4 << 20
+
 #: The maximum number of open files. Each file uses a few KiB in addition to the cache.
 _OPEN_FILES_MAX: Final = 512
 
@@ -615,6 +619,7 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
     # because a database has few or no files when it is opened.
     settings.set_max_file_opening_threads(1)
     settings.set_compression_type(DBCompressionType.lz4())
+    settings.set_max_log_file_size(_LOG_BYTES_MAX)
     settings.set_keep_log_file_num(1)
     settings.set_stats_dump_period_sec(0)
     table = BlockBasedOptions()

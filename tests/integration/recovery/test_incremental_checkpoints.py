@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -285,7 +286,9 @@ def test_subtasks_recover_from_local_copies_unless_they_are_damaged(
     job_id = str(client.get_job_id())
 
     def stored_files(root: Path) -> list[Path]:
-        return [path for path in root.rglob("*") if {".sst", ".state"} & {*path.suffixes}]
+        # Unlike `rglob`, `os.walk` skips a directory that is deleted during the search.
+        paths = [Path(parent, name) for parent, _, names in os.walk(root) for name in names]
+        return [path for path in paths if {".sst", ".state"} & {*path.suffixes}]
 
     def has_state() -> bool:
         assert flow(["checkpoint", "-m", f"localhost:{cluster.rest_port}", job_id]) == 0
@@ -312,9 +315,11 @@ def test_subtasks_recover_from_local_copies_unless_they_are_damaged(
     if backend == "rocksdb":
         await_condition(has_state)
         for path in (path for root in local_roots(cluster) for path in stored_files(root)):
-            status = path.stat()
-            path.write_bytes(bytes(status.st_size))  # like a disk that corrupts files silently
-            os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+            # The TaskManagers may still be deleting the copies of the previous checkpoint.
+            with suppress(FileNotFoundError), path.open("r+b", buffering=0) as file:
+                status = os.stat(file.fileno())
+                file.write(bytes(status.st_size))  # like a disk that corrupts files silently
+                os.utime(file.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))
         forked_by(cluster.task_manager)[0].kill()
         await_running(client, restarts=4)
     job.go.touch()

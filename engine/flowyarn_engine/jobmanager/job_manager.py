@@ -14,13 +14,14 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import Random
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
-from flowyarn.errors import ClusterError
+from flowyarn.errors import ClusterError, JobNotFoundError
 from flowyarn.system.clock import Clock
 from flowyarn_engine.checkpoint.messages import Savepoint
 from flowyarn_engine.coordination.host import CoordinatorFactory, CoordinatorHosts
@@ -157,7 +158,13 @@ class JobManager:
             ),
         )
         self.ends = JobTermination(
-            self._plane, self._storages, persistence, archivist, self._changed, self.now_ms
+            self._plane,
+            self._storages,
+            persistence,
+            archivist,
+            self._post,
+            self._changed,
+            self.now_ms,
         )
         self._coordinators = CoordinatorHosts(
             coordinators,
@@ -192,6 +199,7 @@ class JobManager:
             clock.monotonic_ms,
         )
         self._changes: dict[str, asyncio.Event] = {}
+        self._submission_lock = asyncio.Lock()
         self._rejections: dict[str, pb.Failure] = {}
         self.operations = Operations()
         slots = ExpectedSlots(self._plane, self._post, self.now_ms)
@@ -240,9 +248,11 @@ class JobManager:
                 jobs remain stored.
         """
         if self._recovery is not None:
-            self.archives |= await self._recovery.recover(
+            archives = await self._recovery.recover(
                 begins_empty=begins_empty, is_failure=is_failure, cause=cause
             )
+            retained = self._plane.dispatcher.job  # recovery may have evicted some jobs
+            self.archives |= {job_id: archives[job_id] for job_id in archives if retained(job_id)}
 
     async def close(
         self,
@@ -291,8 +301,9 @@ class JobManager:
             await self._shuffle.wait_idle(grace_s)
 
     async def _wait_settled(self, job_id: str) -> None:
-        while not self.ends.is_settled(job_id):
-            await self.wait_changed(job_id)
+        with suppress(JobNotFoundError):  # only settled jobs are evicted
+            while not self.ends.is_settled(job_id):
+                await self.wait_changed(job_id)
 
     def abandon(self) -> None:
         """Leave the jobs unchanged for the next JobManager. Call `close` afterward.
@@ -346,6 +357,11 @@ class JobManager:
         Raises:
             ClusterError: If the job is rejected. The message contains the reason.
         """
+        # Otherwise, two submissions of one job would both pass the check and store their files.
+        async with self._submission_lock:
+            return await self._submit(graph, blobs)
+
+    async def _submit(self, graph: graph_pb.JobGraph, blobs: Mapping[str, bytes]) -> str:
         existing = self._plane.dispatcher.job(graph.job_id)
         if (
             existing is not None

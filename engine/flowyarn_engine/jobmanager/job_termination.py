@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from flowyarn.common.job_status import JobStatus
-from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
+from flowyarn_engine.jobmanager.control.control_plane import ControlPlane, JobSettled
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.monitoring import views
 from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
@@ -27,6 +27,7 @@ class JobTermination:
         persistence: The store of jobs that outlive this JobManager, or None if jobs are not
             persisted.
         archivist: Archives terminated jobs, or None to disable archiving.
+        post: Passes an event to the control plane.
         changed: Wakes the callers that wait for a change to a job.
         now_ms: Returns the current time.
 
@@ -40,6 +41,7 @@ class JobTermination:
         storages: JobStorages,
         persistence: JobPersistence | None,
         archivist: Archivist | None,
+        post: Callable[[JobSettled], None],
         changed: Callable[[str], None],
         now_ms: Callable[[], int],
     ) -> None:
@@ -48,6 +50,7 @@ class JobTermination:
         self._storages = storages
         self._persistence = persistence
         self._archivist = archivist
+        self._post = post
         self._changed = changed
         self._now_ms = now_ms
         self._completed_jobs = CompletedJobs()
@@ -130,6 +133,7 @@ class JobTermination:
         if self._archivist is not None:
             self._archivist.publish(view)
         master.release_executions()
+        self._post(JobSettled(master.job_id, now_ms))
 
     def discard(self, job_id: str) -> None:
         """Discard all data of a terminated job that has been evicted from the job list."""

@@ -58,6 +58,13 @@ class SuspendJob(Struct, frozen=True):
     at_ms: int
 
 
+class JobSettled(Struct, frozen=True):
+    """A job has ended, and no later JobManager would resume it. Only now may it be evicted."""
+
+    job_id: str
+    at_ms: int
+
+
 class RequestSavepoint(Struct, frozen=True):
     """A savepoint or an immediate checkpoint was requested for a running job."""
 
@@ -158,6 +165,7 @@ Event = (
     | SubmitJob
     | CancelJob
     | SuspendJob
+    | JobSettled
     | RequestSavepoint
     | ExpectSlots
     | ClientAlive

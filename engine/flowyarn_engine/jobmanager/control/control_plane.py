@@ -37,6 +37,7 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     Event,
     ExpectSlots,
     FirstDeployed,
+    JobSettled,
     LossExplained,
     Received,
     RequestSavepoint,
@@ -102,6 +103,7 @@ __all__ = [
     "ExpectSlots",
     "FirstDeployed",
     "HEARTBEAT_TIMER",
+    "JobSettled",
     "LossExplained",
     "Received",
     "Send",
@@ -198,6 +200,8 @@ class ControlPlane:
                 self._to_job(event.job_id, jobs.Cancel(event.at_ms, event.retain_checkpoint))
             case SuspendJob():
                 self._to_job(event.job_id, jobs.Suspend(event.reason, event.at_ms))
+            case JobSettled():
+                self._inner += self.dispatcher.handle(dispatching.Ended(event.job_id, event.at_ms))
             case RequestSavepoint():
                 request = jobs.SavepointRequested(event.savepoint, event.at_ms, self.free_slots())
                 self._to_job(event.job_id, request)
@@ -559,7 +563,6 @@ class ControlPlane:
             case jobs.JobEnded():
                 self._requested_ms.pop(command.job_id, None)
                 self._out += [command, StopTimer((CLIENT_TIMER, command.job_id))]
-                self._inner += self.dispatcher.handle(dispatching.Ended(command.job_id, at_ms))
             case jobs.ToTaskManager():
                 self._send(command.resource_id, command.message, command.if_leader)
             case RequestSlots():

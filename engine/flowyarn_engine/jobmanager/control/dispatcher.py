@@ -31,7 +31,7 @@ class Submit(Struct, frozen=True):
 
 
 class Ended(Struct, frozen=True):
-    """A notification that a job has reached a terminal state."""
+    """A notification that a job has terminated permanently, which starts its retention time."""
 
     job_id: str
     at_ms: int
@@ -74,7 +74,7 @@ class Dispatcher:
 
     The Dispatcher does not create JobMasters. For each `Accept` command, the control plane creates
     a JobMaster and passes it to `add`. The latest job that `flow apply` started for a jobs.yaml
-    entry is never evicted.
+    entry is never evicted, and does not count toward the limit.
 
     Args:
         ended_jobs_max: The maximum number of ended jobs to retain (jobstore.max-capacity).
@@ -96,28 +96,27 @@ class Dispatcher:
             assert self._masters[event.job_id].status.is_terminal_state()
             self._ended.append(event)
         commands: list[DispatcherCommand] = []
-        for ended in list(self._ended):
+        last_applied = self._last_applied()
+        evictable = [ended for ended in self._ended if ended.job_id not in last_applied]
+        excess = len(evictable) - self._ended_jobs_max
+        for position, ended in enumerate(evictable):
             expired = ended.at_ms <= event.at_ms - self._ended_jobs_ms
-            if not expired and len(self._ended) <= self._ended_jobs_max:
+            if not expired and position >= excess:
                 break
-            if self._is_last_applied(ended.job_id):
-                continue
             self._ended.remove(ended)
             del self._masters[ended.job_id]
             commands.append(DiscardJob(ended.job_id))
         return commands
 
-    def _is_last_applied(self, job_id: str) -> bool:
-        """Return whether a job is the latest that `flow apply` started for its jobs.yaml entry.
+    def _last_applied(self) -> set[str]:
+        """Return the ID of the latest job that `flow apply` started for each jobs.yaml entry.
 
         Such a job must not be evicted. The next `flow apply` needs the job to resume from its state
         or to see that it has finished.
         """
-        entry = _entry(self._masters[job_id].graph)
-        if entry is None:
-            return False
-        entry_jobs = (master for master in self._masters.values() if _entry(master.graph) == entry)
-        return max(entry_jobs, key=_start_ms).job_id == job_id
+        oldest_first = sorted(self._masters.values(), key=_start_ms)
+        latest = {_entry(master.graph): master.job_id for master in oldest_first}
+        return {job_id for entry, job_id in latest.items() if entry is not None}
 
     def add(self, master: JobMaster) -> None:
         """Register the JobMaster of an accepted job."""

@@ -11,6 +11,7 @@ import logging
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Final, TypeVar
 
 from flowyarn.common.job_status import JobStatus
@@ -78,26 +79,28 @@ class JobPersistence:
         after the new leader has looked for it. The old leader could then keep publishing
         checkpoints there.
 
+        The empty directory stays after an error. Its deletion cannot be fenced, and the client may
+        have submitted the same job to the next leader.
+
         Raises:
             FlowyarnError: If the job cannot be stored.
         """
 
-        def add() -> None:
+        def prepare() -> None:
             if self._registry is not None:
                 self._registry.admit(graph, checkpoints.directory if checkpoints else "", at_ms)
             if checkpoints is not None and checkpoints.enabled:
                 directory = checkpoints.directory
                 CheckpointStore(files_of(directory), directory, self.epoch).submit(checkpoints.mode)
-            try:
-                self._store.keep(graph, blobs, at_ms)
-            except NotLeaderError:
-                # The job was not stored, so no other JobManager will run it. Remove its checkpoint
-                # directory.
-                if checkpoints is not None:
-                    files_of(checkpoints.directory).remove(checkpoints.directory)
-                raise
 
-        await self._do(add)
+        await self._do(prepare)
+        try:
+            await self._do(lambda: self._store.keep(graph, blobs, at_ms))
+        except FlowyarnError:
+            # The job may have been stored nevertheless, and the next JobManager must not run it.
+            withdraw = partial(self._store.withdraw, graph.job_id)
+            self._submit(self._retry_until_done, withdraw, lambda: None)
+            raise
 
     async def read_all(self) -> list[StoredJob]:
         """Return the jobs that previous JobManagers have stored.

@@ -152,6 +152,15 @@ class JobStore:
             if not self._settled(partial, self._path(graph.job_id)):
                 raise
 
+    def withdraw(self, job_id: str) -> None:
+        """Undo a `keep` that raised an error, including a rename that is still in flight.
+
+        Idempotent. If `keep` has written nothing, a read-only file system is sufficient.
+        """
+        self.verify_leadership()
+        self._remove(join(self._leader, job_id))
+        self.discard(job_id)
+
     def deployed(self, job_id: str) -> None:
         """Record that a job's tasks have been deployed. Idempotent."""
         self._remove(self._path(job_id, _NEW))

@@ -96,10 +96,22 @@ def test_latest_run_of_each_job_deployed_by_flow_apply_is_never_evicted() -> Non
         master = JobMaster(applied(str(at_ms) * 32, name), "e1", NoRestart(), at_ms)
         dispatcher.add(master)
         master.handle(Cancel(at_ms))
-        forgotten = dispatcher.handle(Ended(master.job_id, at_ms))
-    assert forgotten == [DiscardJob("0" * 32)]
-    assert dispatcher.handle(Expire(99_999)) == []
-    assert len(list(dispatcher.jobs())) == 2
+        assert dispatcher.handle(Ended(master.job_id, at_ms)) == []
+    assert dispatcher.handle(Expire(99_999)) == [DiscardJob("0" * 32)]
+    assert [master.job_id for master in dispatcher.jobs()] == ["1" * 32, "2" * 32]
+
+
+def test_jobs_that_are_never_evicted_leave_room_for_other_jobs() -> None:
+    """Otherwise a job would vanish when it ends, before its client has seen the result."""
+    dispatcher = Dispatcher(1, 1_000)
+    jobs = [applied("0" * 32, "a"), graph("source", "1" * 32), graph("source", "2" * 32)]
+    evicted = []
+    for at_ms, job in enumerate(jobs):
+        master = JobMaster(job, "e1", NoRestart(), at_ms)
+        dispatcher.add(master)
+        master.handle(Cancel(at_ms))
+        evicted.append(dispatcher.handle(Ended(master.job_id, at_ms)))
+    assert evicted == [[], [], [DiscardJob("1" * 32)]]
 
 
 def test_job_deployed_by_flow_apply_cannot_be_submitted_again_while_it_runs() -> None:

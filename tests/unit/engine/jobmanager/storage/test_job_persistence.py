@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -18,6 +20,7 @@ from flowyarn_engine.checkpoint.files import LocalFiles
 from flowyarn_engine.checkpoint.store import NotLeaderError
 from flowyarn_engine.coordination.host import CoordinatorFactory, OnEnd, OnMessage
 from flowyarn_engine.graph.job_file import APPLIED
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
@@ -34,15 +37,38 @@ from tests.unit.engine.jobmanager.test_job_manager import Host
 JOB = "1" * 32
 
 
+class FaultyFiles(LocalFiles):
+    """The local file system, with a hook that can delay or fail the writes of files."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.before_create: Callable[[], None] = lambda: None
+
+    def create(self, path: str, data: bytes) -> None:
+        self.before_create()
+        super().create(path, data)
+
+
+def fail_write() -> None:
+    raise ClusterError("no DataNode accepts the file")
+
+
+def checkpointed_job(job_id: str = JOB) -> JobGraph:
+    job = graph("source", job_id)
+    job.configuration["execution.checkpointing.interval"] = "1 h"
+    return job
+
+
 async def next_leader(
     directory: Path,
     coordinators: CoordinatorFactory | None = None,
     begins_empty: bool = False,
     cause: Failure | None = None,
+    files: LocalFiles | None = None,
     **options: str,
 ) -> tuple[JobManager, JobPersistence]:
     """Start a JobManager that takes over leadership and has no TaskManagers."""
-    store = JobStore(LocalFiles(), str(directory / "ha"))
+    store = JobStore(files or LocalFiles(), str(directory / "ha"))
     persistence = JobPersistence(store, store.lead())
     options.setdefault("execution_checkpointing_dir", str(directory / "checkpoints"))
     configuration = Configuration({key.replace("_", "."): value for key, value in options.items()})
@@ -194,6 +220,143 @@ def test_restarted_cluster_resumes_suspended_jobs_unless_configured_to_start_emp
     asyncio.run(scenario())
 
 
+def test_restarted_cluster_resumes_more_jobs_than_it_retains_ended_ones(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        job_ids = [digit * 32 for digit in "123"]
+        first, _ = await next_leader(tmp_path, **{"jobstore.max-capacity": "1"})
+        for job_id in job_ids:
+            await first.submit(graph("source", job_id), {})
+        await first.close(grace_s=DEADLINE_S, will_restart=True)
+        second, _ = await next_leader(tmp_path)
+        assert {job.id: job.status for job in second.jobs()} == dict.fromkeys(
+            job_ids, JobStatus.RUNNING
+        )
+        await leave(second)
+
+    asyncio.run(scenario())
+
+
+def test_ended_job_is_evicted_only_after_its_result_is_stored(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        files, job_ids = FaultyFiles(), [digit * 32 for digit in "12"]
+        leader, _ = await next_leader(tmp_path, files=files, **{"jobstore.max-capacity": "1"})
+        for job_id in job_ids:
+            await leader.submit(checkpointed_job(job_id), {})
+        files.before_create = fail_write
+        for job_id in job_ids:
+            await leader.cancel(job_id)
+        assert [job.status for job in leader.jobs()] == [JobStatus.CANCELED] * 2
+
+        files.before_create = lambda: None
+        await leader.wait_ended(job_ids[1])
+        assert [job.id for job in leader.jobs()] == job_ids[1:]
+        while any((tmp_path / "checkpoints").iterdir()):
+            await asyncio.sleep(0.001)
+        await leave(leader)
+
+    asyncio.run(asyncio.wait_for(scenario(), DEADLINE_S))
+
+
+def test_job_whose_submission_failed_is_not_recovered(tmp_path: Path) -> None:
+    class InterruptedFiles(LocalFiles):
+        """Executes the rename that stores the job, but fails that call and the next two checks."""
+
+        failures = 0
+
+        def rename(self, source: str, target: str) -> None:
+            super().rename(source, target)
+            if target.endswith(f"jobs/{JOB}"):
+                self.failures = 2
+                raise ClusterError("timeout")
+
+        def exists(self, path: str) -> bool:
+            if self.failures:
+                self.failures -= 1
+                raise ClusterError("timeout")
+            return super().exists(path)
+
+    async def scenario() -> None:
+        first, _ = await next_leader(tmp_path, files=InterruptedFiles())
+        with pytest.raises(ClusterError, match="timeout"):
+            await first.submit(graph("source"), {})
+        await leave(first)
+        second, _ = await next_leader(tmp_path)
+        assert second.jobs() == []
+        await leave(second)
+
+    asyncio.run(scenario())
+
+
+def test_failed_submission_does_not_affect_a_concurrent_retry(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        files, digest = FaultyFiles(), hashlib.sha256(b"program").hexdigest()
+        leader, _ = await next_leader(tmp_path, files=files)
+
+        def fail_once() -> None:
+            files.before_create = lambda: None
+            fail_write()
+
+        files.before_create = fail_once
+        jobs = [graph("source"), graph("source")]
+        for job in jobs:
+            job.blobs.append(digest)
+        submitted = (leader.submit(job, {digest: b"program"}) for job in jobs)
+        error, job_id = await asyncio.gather(*submitted, return_exceptions=True)
+        assert isinstance(error, ClusterError) and job_id == JOB
+        assert leader.blob(digest) == b"program"
+        await leave(leader)
+        assert (tmp_path / "ha" / "jobs" / JOB).exists()
+
+    asyncio.run(scenario())
+
+
+def test_recovery_drops_the_archives_of_evicted_jobs(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        first, _ = await next_leader(tmp_path)
+        for job_id in (digit * 32 for digit in "12"):
+            await first.submit(graph("source", job_id), {})
+            await first.cancel(job_id)
+            await first.wait_ended(job_id)
+        await leave(first)
+        second, _ = await next_leader(tmp_path, **{"jobstore.max-capacity": "1"})
+        assert list(second.archives) == [job.id for job in second.jobs()] == ["2" * 32]
+        await leave(second)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_lost_leadership", [False, True])
+def test_failed_submission_keeps_the_checkpoints_of_a_job_with_its_id(
+    tmp_path: Path, has_lost_leadership: bool
+) -> None:
+    """A client that gets no response submits the same job to the next leader."""
+    checkpoint = tmp_path / "checkpoints" / JOB / "chk-1"
+
+    async def run_elsewhere() -> None:
+        if has_lost_leadership:
+            second, _ = await next_leader(tmp_path)
+            await second.submit(checkpointed_job(), {})
+            await leave(second)
+        checkpoint.mkdir(exist_ok=True)
+        (checkpoint / "_metadata").touch()
+
+    async def scenario() -> None:
+        files, loop = FaultyFiles(), asyncio.get_running_loop()
+
+        def pause() -> None:
+            asyncio.run_coroutine_threadsafe(run_elsewhere(), loop).result(DEADLINE_S)
+            fail_write()
+
+        first, _ = await next_leader(tmp_path, files=files)
+        files.before_create = pause
+        with pytest.raises(ClusterError):
+            await first.submit(checkpointed_job(), {})
+        assert (checkpoint / "_metadata").exists()
+        await leave(first)
+
+    asyncio.run(scenario())
+
+
 def test_actions_of_a_former_leader_are_not_persisted(tmp_path: Path) -> None:
     async def scenario() -> None:
         first, persistence = await next_leader(tmp_path)
@@ -279,8 +442,8 @@ def test_next_leader_deletes_leftover_checkpoints_of_an_ended_job(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_job_rejected_after_being_persisted_is_not_recovered(tmp_path: Path) -> None:
-    """Two concurrent `flow apply` calls persist their jobs at the same time."""
+def test_rejected_job_is_not_recovered(tmp_path: Path) -> None:
+    """Two concurrent `flow apply` calls submit their jobs at the same time."""
 
     async def scenario() -> None:
         first, _ = await next_leader(tmp_path)

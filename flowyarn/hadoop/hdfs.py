@@ -267,7 +267,9 @@ def write_with_retries(
     """
     deadline_s = time.monotonic() + _data_node_timeout_s() / 2
     for attempt in range(1, _WRITE_ATTEMPTS + 1):
+        started_s = time.monotonic()
         file = create()
+        deadline_s += time.monotonic() - started_s  # `create` may wait for other files' transfers
         try:
             fill(file)
             file.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import time
 from typing import BinaryIO
 
 import pytest
@@ -58,6 +59,20 @@ def test_other_errors_and_slow_failures_are_not_retried(
         attempts.run()
     assert attempts.steps == ["create"]
     assert attempts.files[0].closed
+
+
+def test_wait_for_other_transfers_does_not_use_up_the_retries(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    class Queued(Attempts):
+        def create(self) -> BinaryIO:
+            monkeypatch.setattr(time, "monotonic", lambda: 3600.0 * len(self.files))
+            return super().create()
+
+    monkeypatch.setattr(time, "monotonic", lambda: 0.0)
+    attempts = Queued(REFUSED)
+    attempts.run()
+    assert attempts.steps == ["create", "remove", "create"]
 
 
 def test_file_that_could_not_be_created_is_not_removed() -> None:

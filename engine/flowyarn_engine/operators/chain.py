@@ -79,6 +79,7 @@ class Chain:
         #: Whether a checkpoint was triggered whose barrier has not arrived yet; set by the task.
         self.expects_barrier = False
         self._nodes: list[ChainNode] = []
+        self._is_open = False
         self._blamed: ChainNode | None = None
         self._finishing: Iterator[None] | None = None
         #: Set while the operators emit their pending records before a checkpoint barrier. Contains
@@ -240,8 +241,11 @@ class Chain:
         return min(active or [output.watermark for output in self._last]), not active
 
     def awaits_event_time(self) -> bool:
-        """Return whether any operator holds state that is waiting for a watermark."""
-        return any(node.operator.awaits_event_time() for node in self._nodes)
+        """Return whether any operator holds state that is waiting for a watermark.
+
+        Metrics are also collected from a chain that has failed to open, or never needed to.
+        """
+        return self._is_open and any(node.operator.awaits_event_time() for node in self._nodes)
 
     def unfinished(self) -> tuple[tuple[int, int, int, bool], ...]:
         """Return a progress marker for the operators' suspended (unfinished) work.
@@ -291,9 +295,11 @@ class Chain:
         """Open the operators in reverse order, so that none receives records before it is open."""
         for node in reversed(self._nodes):
             node.guard(node.operator.open)
+        self._is_open = True
 
     def close(self) -> None:
         """Close every operator, even if some fail, then raise the first error."""
+        self._is_open = False
         first_error: BaseException | None = None
         for node in self._nodes:
             if node.closed:

@@ -453,6 +453,28 @@ def test_stop_iteration_in_user_function_fails_job(run: Commands) -> None:
     assert primary.endswith("StopIteration")
 
 
+@pytest.mark.slow
+def test_error_in_open_is_reported_although_a_chained_window_is_not_open(run: Commands) -> None:
+    program = """
+    from flowyarn.common import Time
+    from flowyarn.datastream.window import TumblingEventTimeWindows
+
+    class Broken(MapFunction):
+        def open(self, runtime_context):
+            raise ValueError("boom in open")
+
+        def map(self, value):
+            return value
+
+    keyed = env.from_collection([("a", 1)]).key_by(lambda pair: pair[0])
+    windows = keyed.window(TumblingEventTimeWindows.of(Time.seconds(1)))
+    windows.reduce(lambda first, second: first).map(Broken()).print()
+    env.execute()
+    """
+    primary = run.job(program, "-t", "local").assert_error("in operator Map")
+    assert primary.endswith("ValueError: boom in open")
+
+
 def test_user_function_error_is_reported_when_program_is_started_with_python(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run(sys.executable, "job.py", "map")

@@ -63,7 +63,7 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
         self._buffers: dict[int, list[Arrival]] = {}
         #: The input and the length of each buffered batch, in arrival order.
         self._order: list[tuple[int, int]] = []
-        self._has_started = self._has_ended = False
+        self._has_ended = False
         #: The throughput of the last flush, including chained operators and backpressure.
         self._rows_per_ms = inf
         self._watermark = self._advanced_ms = NO_TIMESTAMP
@@ -100,7 +100,6 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
         function.start(state, StreamingRuntimeContext(context, None))
         function.convert(old)
         old.drop()
-        self._has_started = True
         self._schedule()
         if self._function.signature.names:
             state.describe(self._function.shape)
@@ -182,9 +181,8 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
         self._flush()
 
     def awaits_event_time(self) -> bool:
-        # The metrics of a task are also collected if it has failed before `open`.
         function = self._function
-        return self._has_started and function.in_event_time and function.next_due_ms() is not None
+        return function.in_event_time and function.next_due_ms() is not None
 
     # -------------------------------------------------------------------------------- processing
 

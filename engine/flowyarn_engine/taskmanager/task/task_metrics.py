@@ -54,9 +54,7 @@ class TaskMetricsReporter:
             input_watermarks=inputs if len(inputs) > 1 else (),
             output_watermark=None if sent == NO_TIMESTAMP else sent,
             output_idle=idle,
-            # A task that was restored as already finished never opens its operators, so do not
-            # query them.
-            awaits_event_time=not task.restored_ended and task.chain.awaits_event_time(),
+            awaits_event_time=task.chain.awaits_event_time(),
         )
 
     def collect(self, task: Task | None, now_ms: int) -> pb.TaskMetrics:

@@ -28,7 +28,6 @@ class Counted:
 
     def __init__(self) -> None:
         self.gate = None
-        self.restored_ended = False
         self.partitions: list[Any] = []
         self.watermark = 7
         self.input_watermarks = (7, 9)

@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from flowyarn.client.discovery import StandaloneCluster, find_standalone
-from flowyarn.client.rest_client import RestClient, ServerVerification, parse_address
+from flowyarn.client.rest_client import OwnServer, RestClient, ServerVerification, parse_address
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
@@ -62,13 +62,12 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
         full_address = address if has_port or not port else f"{address}:{port}"
         url = parse_address(full_address, tls=values.get(options.SSL_REST))
     timeout_s = values.get(options.CLIENT_TIMEOUT).to_seconds()
-    if (path := _own_socket(url)) is not None:
-        token, page = _read_socket_metadata(path)
+    if (own := _own_server(url)) is not None:
         return RestClient(
             url,
-            socket_path=path,
-            token=token,
-            page=page,
+            socket_path=own.socket_path,
+            token=own.token,
+            page=own.page,
             timeout_s=timeout_s,
             successor=successor,
         )
@@ -78,9 +77,15 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
         proofs=_server_verifications(values, secret) if url.startswith("https") else (),
         trusted_token=secret.token() if values.get(options.SSL_REST) is False else None,
         find=partial(_rest_port_from_rpc, secret),
+        find_own=_own_server,
         timeout_s=timeout_s,
         successor=successor,
     )
+
+
+def _own_server(url: str) -> OwnServer | None:
+    path = _own_socket(url)
+    return None if path is None else OwnServer(path, *_read_socket_metadata(path))
 
 
 def _own_socket(url: str) -> Path | None:

@@ -110,6 +110,15 @@ class Route:
     authenticated: bool
 
 
+@dataclass(frozen=True)
+class OwnServer:
+    """A REST server that this user runs on this machine. See `RestClient` for the attributes."""
+
+    socket_path: Path
+    token: str | None
+    page: str | None
+
+
 class RestClient:
     """A client for the REST server of one JobManager. Each request opens a new connection.
 
@@ -127,6 +136,8 @@ class RestClient:
             the same host, or None. It cannot change the host, because the lookup is
             unauthenticated. Otherwise, an attacker could redirect the client to a host that has a
             valid certificate for its own name.
+        find_own: Looks up the user's own server at a URL after a failed authentication. A standby
+            JobManager opens its Unix socket only when it becomes the leader.
         timeout_s: The timeout for one response, in seconds.
         successor: Returns a client for the current leader JobManager. None if the leader never
             changes.
@@ -150,6 +161,7 @@ class RestClient:
         proofs: Sequence[ServerVerification] = (),
         trusted_token: str | None = None,
         find: Callable[[str], int | None] = lambda url: None,
+        find_own: Callable[[str], OwnServer | None] = lambda url: None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         successor: Callable[[], RestClient] | None = None,
         unreachable_hint: Callable[[str, OSError | None], str] = lambda *_: _NO_CLUSTER_HINT,
@@ -162,6 +174,7 @@ class RestClient:
         self._trusted_token = trusted_token
         self.successor = successor
         self._find = find
+        self._find_own = find_own
         self._unreachable_hint = unreachable_hint
         self._timeout_s = timeout_s
         self._resolved = False
@@ -265,6 +278,11 @@ class RestClient:
         """Send one request and convert any failure into a flowyarn error."""
         try:
             return self._exchange(method, path, body, headers)
+        except AuthenticationError:
+            if self._socket_path is not None or (own := self._find_own(self.url)) is None:
+                raise
+            self._token, self._page, self._socket_path = own.token, own.page, own.socket_path
+            return self._send(method, path, body, headers)
         except ssl.SSLCertVerificationError as error:
             raise AuthenticationError(
                 f"cannot verify the identity of the server at {self.url}",

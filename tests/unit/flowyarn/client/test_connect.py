@@ -63,6 +63,25 @@ def test_local_cluster_of_the_current_user_is_reached_through_a_unix_socket(clus
     assert ["Authorization" in headers for _, _, headers, _ in cluster.requests] == [False, False]
 
 
+@pytest.mark.parametrize("method", ["get", "post"])
+def test_client_finds_the_unix_socket_of_a_standby_that_becomes_the_leader(cluster, method):
+    """A standby listens only on its port, which a stale ZooKeeper node can still name."""
+    cluster.answers["GET", "/v1/x"] = [(401, {"errors": ["no token"]}), (200, {})]
+    cluster.answers["POST", "/v1/x"] = 200, {}
+    hidden = cluster.socket_path.rename(cluster.socket_path.with_suffix(".away"))
+    client = connect({"rest.address": cluster.address})
+    hidden.rename(cluster.socket_path)
+    getattr(client, method)("/x")
+    assert cluster.requests[-1][2]["Host"] == "localhost"  # a request to the port names the port
+
+
+def test_rejection_through_the_unix_socket_is_final(cluster):
+    cluster.answers["GET", "/v1/x"] = 401, {"errors": ["no token"]}
+    with pytest.raises(AuthenticationError, match="rejected the request"):
+        connect({"rest.address": cluster.address}).get("/x")
+    assert len(cluster.requests) == 1
+
+
 class Https:
     """An HTTPS server that records the Authorization headers of requests in `tokens`."""
 

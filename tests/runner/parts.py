@@ -44,6 +44,7 @@ EXTENDED_PATHS = {
         "tests/e2e/test_lake_cleanup_on_hdfs.py",
         "tests/e2e/test_upgrade.py",
     ],
+    "extended-yarn-long": ["tests/e2e/test_batch_stages.py", "tests/e2e/test_pipeline_on_yarn.py"],
     # These files start Hadoop clusters of their own.
     "extended-hadoop": [
         "tests/e2e/test_company_hadoop.py",

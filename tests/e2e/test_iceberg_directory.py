@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import subprocess
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from hadoop import Hadoop
-from iceberg import commit_at_once, new_table
+from hadoop import Hadoop, wait_until
+from iceberg import commit_at_once, ids, new_table
 
 from flowyarn.connectors.iceberg.catalog import CatalogLoader
 from flowyarn.io import filesystems as fs
@@ -35,9 +36,14 @@ def test_commits_concurrent_with_a_java_writer_lose_no_rows(
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as java:
         assert java.stdin and java.stdout
         try:
-            print(*java_ids, sep="\n", file=java.stdin, flush=True)
+            print(*java_ids[:-5], sep="\n", file=java.stdin, flush=True)
             assert java.stdout.readline() == "100\n"
-            commit_at_once(loader, ["a1-0f", "b2-0f"], 5)
+            with ThreadPoolExecutor(1) as thread:
+                ours = thread.submit(commit_at_once, loader, ["a1-0f", "b2-0f"], 5)
+                # Java can win every conflict, so its last commits wait for one of ours.
+                wait_until(lambda: ours.done() or 1 in ids(loader), "our first commit")
+                print(*java_ids[-5:], sep="\n", file=java.stdin, flush=True)
+                ours.result()
             java_answer = java.communicate()[0].splitlines()[-1]
         finally:
             java.kill()

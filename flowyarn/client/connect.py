@@ -77,7 +77,8 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
         proofs=_server_verifications(values, secret) if url.startswith("https") else (),
         trusted_token=secret.token() if values.get(options.SSL_REST) is False else None,
         find=partial(_rest_port_from_rpc, secret),
-        find_own=_own_server,
+        # Not the port that `find` returns, with which a stranger could name the user's cluster.
+        find_own=partial(_own_server, url),
         timeout_s=timeout_s,
         successor=successor,
     )

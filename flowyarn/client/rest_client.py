@@ -136,8 +136,8 @@ class RestClient:
             the same host, or None. It cannot change the host, because the lookup is
             unauthenticated. Otherwise, an attacker could redirect the client to a host that has a
             valid certificate for its own name.
-        find_own: Looks up the user's own server at a URL after a failed authentication. A standby
-            JobManager opens its Unix socket only when it becomes the leader.
+        find_own: Looks up the user's own server at `address` after a failed authentication. A
+            standby JobManager opens its Unix socket only when it becomes the leader.
         timeout_s: The timeout for one response, in seconds.
         successor: Returns a client for the current leader JobManager. None if the leader never
             changes.
@@ -161,7 +161,7 @@ class RestClient:
         proofs: Sequence[ServerVerification] = (),
         trusted_token: str | None = None,
         find: Callable[[str], int | None] = lambda url: None,
-        find_own: Callable[[str], OwnServer | None] = lambda url: None,
+        find_own: Callable[[], OwnServer | None] = lambda: None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         successor: Callable[[], RestClient] | None = None,
         unreachable_hint: Callable[[str, OSError | None], str] = lambda *_: _NO_CLUSTER_HINT,
@@ -259,7 +259,8 @@ class RestClient:
         Raises:
             ClusterError: If the cluster runs another version of flowyarn.
         """
-        if not self._first_verified(lambda route: route.authenticated):
+        is_authenticated = self._first_verified(lambda route: route.authenticated)
+        if not (is_authenticated or self._switch_to_own_server()):
             return  # this server never receives a job
         version = self.get("/config")["flink-version"]
         if version != __version__:
@@ -279,9 +280,8 @@ class RestClient:
         try:
             return self._exchange(method, path, body, headers)
         except AuthenticationError:
-            if self._socket_path is not None or (own := self._find_own(self.url)) is None:
+            if not self._switch_to_own_server():
                 raise
-            self._token, self._page, self._socket_path = own.token, own.page, own.socket_path
             return self._send(method, path, body, headers)
         except ssl.SSLCertVerificationError as error:
             raise AuthenticationError(
@@ -312,6 +312,13 @@ class RestClient:
             raise self._unreachable("unknown host name", error) from error
         except OSError as error:
             raise self._unreachable(str(error) or type(error).__name__) from error
+
+    def _switch_to_own_server(self) -> bool:
+        """Use the server's Unix socket if one has appeared, and return whether it has."""
+        if self._socket_path is not None or (own := self._find_own()) is None:
+            return False
+        self._token, self._page, self._socket_path = own.token, own.page, own.socket_path
+        return True
 
     def _exchange(
         self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]

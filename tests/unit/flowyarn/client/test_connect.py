@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from ports import free_port
 
 from flowyarn.client.connect import connect
-from flowyarn.errors import AuthenticationError, ClusterUnreachableError
+from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn.version import __version__
 from flowyarn_engine.rpc.auth import rest_token
 from flowyarn_engine.rpc.certificates import issue_certificates, load_identity
@@ -73,6 +73,22 @@ def test_client_finds_the_unix_socket_of_a_standby_that_becomes_the_leader(clust
     hidden.rename(cluster.socket_path)
     getattr(client, method)("/x")
     assert cluster.requests[-1][2]["Host"] == "localhost"  # a request to the port names the port
+
+
+def test_version_is_checked_after_a_standby_has_become_the_leader(cluster):
+    cluster.answers["GET", "/v1/config"] = 200, {"flink-version": "0.0.1"}
+    hidden = cluster.socket_path.rename(cluster.socket_path.with_suffix(".away"))
+    client = connect({"rest.address": cluster.address})
+    hidden.rename(cluster.socket_path)
+    with pytest.raises(ClusterError, match="runs flowyarn 0.0.1"):
+        client.submit(b"program", {})
+
+
+def test_port_that_another_server_names_does_not_lead_to_the_unix_socket(cluster):
+    client = connect({"rest.address": f"127.0.0.1:{free_port()}"})
+    client.url = f"http://{cluster.address}"  # as after the lookup of a REST port by an RPC port
+    with pytest.raises(AuthenticationError, match="unauthenticated server"):
+        client.post("/x")
 
 
 def test_rejection_through_the_unix_socket_is_final(cluster):

@@ -357,11 +357,6 @@ class JobManager:
         Raises:
             ClusterError: If the job is rejected. The message contains the reason.
         """
-        # Otherwise, two submissions of one job would both pass the check and store their files.
-        async with self._submission_lock:
-            return await self._submit(graph, blobs)
-
-    async def _submit(self, graph: graph_pb.JobGraph, blobs: Mapping[str, bytes]) -> str:
         existing = self._plane.dispatcher.job(graph.job_id)
         if (
             existing is not None
@@ -372,6 +367,12 @@ class JobManager:
         self._plane.dispatcher.check(graph)
         if self._admit is not None:
             await self._admit(graph, self._active_jobs)
+        # Otherwise, two submissions of one job would both pass the check and store their files.
+        async with self._submission_lock:
+            self._plane.dispatcher.check(graph)
+            return await self._store_and_start(graph, blobs)
+
+    async def _store_and_start(self, graph: graph_pb.JobGraph, blobs: Mapping[str, bytes]) -> str:
         set_dead_letter_options(self.configuration, graph, self._default_storage)
         self._scaling.fit(graph)
         plan_stages(self.configuration, graph, self._default_storage, is_embedded=self._is_embedded)

@@ -11,11 +11,10 @@ import logging
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from functools import partial
 from typing import Final, TypeVar
 
 from flowyarn.common.job_status import JobStatus
-from flowyarn.errors import FlowyarnError
+from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.store import CheckpointStore, NotLeaderError
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
@@ -62,6 +61,9 @@ class JobPersistence:
         self._closed = False
         #: The IDs of terminated jobs whose final result is not stored yet.
         self._ending: set[str] = set()
+        #: The IDs of failed submissions that may have been stored nevertheless. The next JobManager
+        #: must not run them. Only the background thread uses this set.
+        self._failed: set[str] = set()
 
     # --------------------------------------------------------------------------- on the event loop
 
@@ -86,21 +88,21 @@ class JobPersistence:
             FlowyarnError: If the job cannot be stored.
         """
 
-        def prepare() -> None:
+        def add() -> None:
+            self._withdraw_failed()  # first, because this job may be a retry of one of them
             if self._registry is not None:
                 self._registry.admit(graph, checkpoints.directory if checkpoints else "", at_ms)
             if checkpoints is not None and checkpoints.enabled:
                 directory = checkpoints.directory
                 CheckpointStore(files_of(directory), directory, self.epoch).submit(checkpoints.mode)
+            try:
+                self._store.keep(graph, blobs, at_ms)
+            except FlowyarnError:
+                self._failed.add(graph.job_id)
+                self._call_on_loop(self._submit_withdrawal)
+                raise
 
-        await self._do(prepare)
-        try:
-            await self._do(lambda: self._store.keep(graph, blobs, at_ms))
-        except FlowyarnError:
-            # The job may have been stored nevertheless, and the next JobManager must not run it.
-            withdraw = partial(self._store.withdraw, graph.job_id)
-            self._submit(self._retry_until_done, withdraw, lambda: None)
-            raise
+        await self._do(add)
 
     async def read_all(self) -> list[StoredJob]:
         """Return the jobs that previous JobManagers have stored.
@@ -179,11 +181,26 @@ class JobPersistence:
 
     async def close(self, grace_s: float) -> None:
         """Finish the pending operations, retrying for at most `grace_s`, and accept no new ones."""
+        self._submit(self._retry_until_done, self._withdraw_failed, lambda: None)
         self._closed = True
         asyncio.get_running_loop().call_later(grace_s, self._closing.set)
         await asyncio.to_thread(self._thread.shutdown)
 
+    def _submit_withdrawal(self) -> None:
+        """Retry on a timer, so that other submissions fail during an outage instead of waiting."""
+
+        def withdraw() -> None:
+            if not self._try(self._withdraw_failed) and not self._closing.is_set():
+                self._call_on_loop(retry_later)
+
+        def retry_later() -> None:
+            self._loop.call_later(RETRY_S, self._submit_withdrawal)
+
+        self._submit(withdraw)
+
     async def _do(self, work: Callable[[], T]) -> T:
+        if self._closed:
+            raise ClusterError("the JobManager is shutting down", hint="submit the job again")
         try:
             return await self._loop.run_in_executor(self._thread, work)
         except NotLeaderError as error:
@@ -213,6 +230,11 @@ class JobPersistence:
                 break
         self._call_on_loop(self._depose, self._store.deposed())
         return False
+
+    def _withdraw_failed(self) -> None:
+        for job_id in list(self._failed):
+            self._store.withdraw(job_id)
+            self._failed.remove(job_id)
 
     def _retry_until_done(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Retry `work` until it succeeds, then call `then` on the event loop.

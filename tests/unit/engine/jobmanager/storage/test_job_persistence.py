@@ -287,6 +287,29 @@ def test_job_whose_submission_failed_is_not_recovered(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
+def test_submissions_fail_instead_of_waiting_during_an_outage(tmp_path: Path) -> None:
+    class UnreachableFiles(FaultyFiles):
+        def exists(self, path: str) -> bool:
+            self.before_create()
+            return super().exists(path)
+
+    async def scenario() -> None:
+        files = UnreachableFiles()
+        leader, _ = await next_leader(tmp_path, files=files)
+        files.before_create = fail_write
+        for job_id in (digit * 32 for digit in "12"):
+            with pytest.raises(ClusterError, match="no DataNode"):
+                await leader.submit(graph("source", job_id), {})
+        files.before_create = lambda: None
+        while any((tmp_path / "ha" / "leader-1").iterdir()):
+            await asyncio.sleep(0.001)
+        await leave(leader)
+        with pytest.raises(ClusterError, match="shutting down"):
+            await leader.submit(graph("source"), {})
+
+    asyncio.run(asyncio.wait_for(scenario(), DEADLINE_S))
+
+
 def test_failed_submission_does_not_affect_a_concurrent_retry(tmp_path: Path) -> None:
     async def scenario() -> None:
         files, digest = FaultyFiles(), hashlib.sha256(b"program").hexdigest()

@@ -62,12 +62,12 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
         full_address = address if has_port or not port else f"{address}:{port}"
         url = parse_address(full_address, tls=values.get(options.SSL_REST))
     timeout_s = values.get(options.CLIENT_TIMEOUT).to_seconds()
-    if (own := _own_server(url)) is not None:
+    if (server := _own_server(url)) is not None:
         return RestClient(
             url,
-            socket_path=own.socket_path,
-            token=own.token,
-            page=own.page,
+            socket_path=server.socket_path,
+            token=server.token,
+            page=server.page,
             timeout_s=timeout_s,
             successor=successor,
         )
@@ -77,7 +77,7 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
         proofs=_server_verifications(values, secret) if url.startswith("https") else (),
         trusted_token=secret.token() if values.get(options.SSL_REST) is False else None,
         find=partial(_rest_port_from_rpc, secret),
-        # Not the port that `find` returns, with which a stranger could name the user's cluster.
+        # Not the port that `find` returns, because another server could name this user's cluster.
         find_own=partial(_own_server, url),
         timeout_s=timeout_s,
         successor=successor,

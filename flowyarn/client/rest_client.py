@@ -315,9 +315,9 @@ class RestClient:
 
     def _switch_to_own_server(self) -> bool:
         """Use the server's Unix socket if one has appeared, and return whether it has."""
-        if self._socket_path is not None or (own := self._find_own()) is None:
+        if self._socket_path is not None or (server := self._find_own()) is None:
             return False
-        self._token, self._page, self._socket_path = own.token, own.page, own.socket_path
+        self._token, self._page, self._socket_path = server.token, server.page, server.socket_path
         return True
 
     def _exchange(

@@ -5,8 +5,13 @@ from __future__ import annotations
 import ctypes
 import sys
 import threading
+import time
+from typing import Final
 
 from flowyarn.errors import TaskCancelled
+
+#: The longest wait for a new thread to begin running, in seconds.
+_START_S_MAX: Final = 5.0
 
 
 class _ResetPendingFlag(BaseException):
@@ -19,6 +24,12 @@ def raise_cancelled(thread_id: int) -> None:
     A thread that is blocked in C code receives the exception when that code returns.
     """
     raise_in = ctypes.pythonapi.PyThreadState_SetAsyncExc
+    if sys.version_info < (3, 12):
+        # In Python 3.11, a new thread has its parent's ID until it runs. It would die of the
+        # exception, and the parent would wait forever in `Thread.start`.
+        deadline_s = time.monotonic() + _START_S_MAX
+        while time.monotonic() < deadline_s and _is_starting_a_thread(thread_id):
+            time.sleep(0.001)
     raise_in(ctypes.c_ulong(thread_id), ctypes.py_object(TaskCancelled))
     if sys.version_info < (3, 12):
         # Python 3.11 has one pending-exception flag for all threads. While the flag is set, a
@@ -30,3 +41,11 @@ def raise_cancelled(thread_id: int) -> None:
                 pass
         except _ResetPendingFlag:
             pass
+
+
+def _is_starting_a_thread(thread_id: int) -> bool:
+    """Return whether a thread is in `Thread.start`, and the new thread does not run yet."""
+    frame = sys._current_frames().get(thread_id)
+    while frame is not None and frame.f_code is not threading.Thread.start.__code__:
+        frame = frame.f_back
+    return frame is not None and frame.f_locals["self"].ident is None

@@ -3,6 +3,7 @@ from __future__ import annotations
 import signal
 import threading
 import time
+from contextlib import suppress
 
 import pytest
 from deadline import DEADLINE_S
@@ -117,6 +118,30 @@ def test_cancelling_a_worker_thread_interrupts_user_code_but_not_engine_code() -
         guard.interrupt(thread.ident or 0)
         thread.join()
     assert len(interrupted_after) == 50
+
+
+def test_cancellation_does_not_hit_a_thread_that_the_worker_is_starting() -> None:
+    """In Python 3.11, that thread would die before it has told the worker that it runs."""
+
+    def start_threads(guard: ThreadGuard, started: threading.Event) -> None:
+        threads = []  # kept, because a weak reference's callback would swallow the interrupt
+        # The interrupt can leave the lock in `Thread.start` released, which is a RuntimeError.
+        with suppress(TaskCancelled, RuntimeError), guard:
+            started.set()
+            while True:
+                threads.append(threading.Thread(target=int, daemon=True))
+                threads[-1].start()
+
+    for attempt in range(200):
+        guard, started = ThreadGuard(), threading.Event()
+        worker = threading.Thread(target=start_threads, args=(guard, started), daemon=True)
+        worker.start()
+        started.wait()
+        time.sleep(attempt % 20 / 10_000)  # varies the moment of the interrupt
+        guard.cancelled = True
+        guard.interrupt(worker.ident or 0)
+        worker.join(DEADLINE_S)
+        assert not worker.is_alive()
 
 
 def test_cancellation_interrupts_a_busy_loop_on_a_worker_thread() -> None:

@@ -16,10 +16,8 @@ import random
 import shutil
 import sys
 import tempfile
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
-from unittest.mock import ANY
 
 import pytest
 from deadline import DEADLINE_S, HOUR_S
@@ -37,8 +35,6 @@ from tests.integration.recovery.test_old_filter_state import STORED, graph_of, r
 pytestmark = pytest.mark.integration
 
 ROWS, CUT = 12, 6
-#: A table function, and the bytecode by which the stored savepoints (Python 3.11) identify it.
-TWICE, STORED_BYTECODE = lambda n: [n, n], "97007c007c0067025300"
 _COUNTS = "(SELECT k, COUNT(*) AS n FROM l GROUP BY k)"
 _NUMBERED = "ROW_NUMBER() OVER (PARTITION BY k ORDER BY n)"
 #: The queries that the stored savepoints were taken from, with their results. Do not change them.
@@ -96,9 +92,7 @@ def queries_of(version: str) -> dict[str, tuple[str, Any]]:
     return QUERIES if version == "0.1.0" else QUERIES | PENDING
 
 
-def build(
-    queries: dict[str, tuple[str, Any]], savepoint: Path | None, restore: Mapping[str, str] = {}
-) -> Any:
+def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None) -> Any:
     """Return the job's environment. Without a savepoint, it is unbounded and async calls hang."""
 
     async def awaited(n: int) -> int:
@@ -110,7 +104,7 @@ def build(
 
     options = {"execution.checkpointing.interval": "300 ms"}
     if savepoint is not None:
-        options = {"execution.state-recovery.path": str(savepoint), **restore}
+        options = {"execution.state-recovery.path": str(savepoint)}
     env = StreamExecutionEnvironment.get_execution_environment(Configuration(options))
     t_env = StreamTableEnvironment.create(env.set_parallelism(1))
     varies: dict[str, Any] = {"result_type": "BIGINT", "deterministic": False}
@@ -118,7 +112,7 @@ def build(
         "tenfold": udf(lambda n: n * 10, **varies),
         "noise": udf(lambda n: random.getrandbits(60), **varies),
         "series": udf(lambda n: n * 10, func_type="pandas", **varies),
-        "twice": udtf(TWICE, result_types="BIGINT", deterministic=False),
+        "twice": udtf(lambda n: [n, n], result_types="BIGINT", deterministic=False),
     }
     if queries.keys() & PENDING:
         functions["awaited"] = udf(awaited, **varies)
@@ -155,26 +149,12 @@ def test_restored_queries_keep_all_state_and_report_no_change(
     add_input(range(CUT, ROWS))
     queries, savepoint = queries_of(archive.parent.name), tmp_path / "savepoint"
     env = build(queries, savepoint)
-    graph = graph_of(env)
-    match = preview_restore(graph, str(savepoint))
-    assert match
-    changes = sorted(
-        " ".join(line.split()) for line in match.lines() if line.split("  ")[0] != "kept"
-    )
-    expected = {
+    match = preview_restore(graph_of(env), str(savepoint))
+    assert match and {line.split("  ")[0] for line in match.lines()} == {"kept"}
+    env.execute()
+    assert results() == {
         name: dict.fromkeys(map(json.dumps, rows), 1) for name, (_, rows) in queries.items()
     }
-    if TWICE.__code__.co_code.hex() == STORED_BYTECODE:
-        assert changes == []
-    else:  # the documented limit after an upgrade of Python: the restore is rejected
-        operator = "GroupAggregate() on l -> expanded_output"
-        assert changes == [f"dropped {operator}", f"new {operator}"]
-        with pytest.raises(StateError, match="not in the program: GroupAggregate"):
-            match.check(graph)
-        env = build(queries, savepoint, {"execution.state-recovery.ignore-unclaimed-state": "true"})
-        expected["expanded"] = ANY
-    env.execute()
-    assert results() == expected
     assert Path("total").read_text() == "90"
 
 

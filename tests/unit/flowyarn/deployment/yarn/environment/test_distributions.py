@@ -94,6 +94,23 @@ def test_packages_of_completely_installed_extras_are_included(tmp_path: Path) ->
     assert scan_distributions([tmp_path]).left_out == ["fixtures", "pods", "pytest", "yaml"]
 
 
+def test_extra_that_a_package_requires_is_included_with_its_development_tools(
+    tmp_path: Path,
+) -> None:
+    install(tmp_path, "mine", "Generator[Pretty_Print]", requested=True)
+    install(
+        tmp_path,
+        "generator",
+        *(f"{name}; extra == 'pretty_print'" for name in ("black", "templates")),
+        *(f"{name}; extra == 'test'" for name in ("fixtures", "pytest")),
+    )
+    install(tmp_path, "sphinx", "templates")
+    install(tmp_path, "pytest", "fixtures")
+    for name in ("black", "templates", "fixtures"):
+        install(tmp_path, name)
+    assert scan_distributions([tmp_path]).left_out == ["fixtures", "pytest", "sphinx"]
+
+
 def test_dependency_scan_honors_environment_markers_and_tolerates_invalid_versions(
     tmp_path: Path,
 ) -> None:

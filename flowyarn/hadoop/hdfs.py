@@ -305,8 +305,11 @@ def write_atomically(files: AbstractFileSystem, path: str, data: bytes) -> None:
     try:
         write_file(files, partial, lambda file: file.write(data))
         files.mv(partial, path, overwrite=True)
-    except (RuntimeError, OSError) as error:
-        if isinstance(error, ClusterError):
+    except (FlowyarnError, RuntimeError, OSError) as error:
+        if not isinstance(error, ClusterUnreachableError):  # otherwise, the wait would double
+            with suppress(FlowyarnError, RuntimeError, OSError):
+                files.rm(partial)
+        if isinstance(error, FlowyarnError):
             raise
         raise translated(error, path) from error
 

@@ -16,7 +16,7 @@ from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 from ports import free_port
 
-from flowyarn.hadoop.hdfs import HdfsQuotaError
+from flowyarn.hadoop.hdfs import HdfsQuotaError, write_atomically
 
 # A session with these sizes fits in the small queue (768 of 1228 MiB).
 SMALL = ("-jm", 768, "-tm", 512, "-s", 1)
@@ -189,6 +189,18 @@ def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> Non
     path = "/user/thrifty/file"
     with pytest.raises(HdfsQuotaError, match="HDFS quota exceeded"):
         hadoop.filesystem.pipe_file(path, b"some")
+
+
+@pytest.mark.extended
+def test_failed_atomic_write_keeps_the_old_file_and_leaves_no_other(hadoop: Hadoop) -> None:
+    files, path = hadoop.filesystem, "/user/sparing/file"
+    owner = hadoop.user("sparing")
+    write_atomically(files, path, b"old")
+    dfsadmin(owner, "-setSpaceQuota", "1m", "/user/sparing")
+    with pytest.raises(HdfsQuotaError):
+        write_atomically(files, path, b"new")
+    assert [Path(name).name for name in files.ls("/user/sparing", detail=False)] == ["file"]
+    assert files.cat_file(path) == b"old"
 
 
 @pytest.mark.extended

@@ -60,6 +60,10 @@ _ALLOW_FILTERS: Final = (
     "`--allowChangedFilters`, `allowChangedFilters: true` in jobs.yaml, or the option "
     "execution.state-recovery.allow-changed-filters"
 )
+_SAME_NAME: Final = (
+    "Operators with the same name differ in their inputs, columns, parameters or functions. A "
+    "lambda counts as another function on another Python version"
+)
 _RESTART: Final = "run the statement from the beginning of its input, without the savepoint"
 #: A relation -> the queries with it that had wrong results in 0.1.0, and how to keep their state.
 _FIXED_AFTER_0_1: Final = {
@@ -194,12 +198,14 @@ class StateMatch(Struct, frozen=True):
                 "set a `uid` on operators to match them with their state, or use `flow run -n` "
                 "(`allowNonRestoredState: true` in jobs.yaml) to start without that state"
             )
+        dropped = list(map(_label, self.dropped))
+        detail = f"operators in the program but not in the checkpoint: {_names(new)}" if new else ""
+        if is_sql and not set(dropped).isdisjoint(new):
+            detail = f"{detail}. {_SAME_NAME}"
         raise StateError(
             "the checkpoint has state for operators that are not in the program: "
-            f"{_names(map(_label, self.dropped))}",
-            detail=f"operators in the program but not in the checkpoint: {_names(new)}"
-            if new
-            else "",
+            f"{_names(dropped)}",
+            detail=detail,
             hint=hint,
         )
 

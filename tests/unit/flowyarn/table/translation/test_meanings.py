@@ -153,6 +153,16 @@ def test_different_computation_drops_state(old: str, new: str) -> None:
     assert "allowNonRestoredState" in str(error.value.hint) and "uid" not in str(error.value.hint)
 
 
+def test_rejection_explains_why_operators_with_one_name_differ() -> None:
+    def detail(new: str) -> str:
+        with pytest.raises(StateError, match=r"program: GroupAggregate\(k\) on a") as error:
+            checked(job({"s": COUNT.format("")}), job({"s": new}))
+        return str(error.value.detail)
+
+    assert "another Python version" in detail("SELECT k, MAX(v) FROM a GROUP BY k")
+    assert "Python" not in detail("SELECT v, COUNT(*) FROM a GROUP BY v")
+
+
 @pytest.mark.parametrize(
     ("query", "is_kept"),
     [

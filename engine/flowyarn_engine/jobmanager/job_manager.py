@@ -384,10 +384,8 @@ class JobManager:
         if rejection is not None:
             if self._plane.dispatcher.job(graph.job_id) is None:
                 self._blobs.drop(graph.job_id)
-                if self._persistence is not None:
-                    self._persistence.discard(
-                        graph.job_id
-                    )  # so that the next JobManager does not run the rejected job
+                if self._persistence is not None:  # or the next JobManager would run the job
+                    self._persistence.discard(graph.job_id)
             raise ClusterError(rejection.message)
         return graph.job_id
 

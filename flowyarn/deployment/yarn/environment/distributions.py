@@ -7,7 +7,7 @@ import functools
 import json
 import os
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from importlib import metadata
 from pathlib import Path
@@ -115,9 +115,8 @@ def editable_sources(pth: Path) -> tuple[dict[str, Path], list[str]]:
 
 def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     needed_by: dict[str, set[str]] = {name: set() for name in installed}
-    required_extras = _required_extras(installed.values())
-    for name, distribution in installed.items():
-        for needed in _dependencies(name, distribution, installed.keys(), required_extras) - {name}:
+    for name in installed:
+        for needed in _dependencies(name, installed) - {name}:
             needed_by[needed].add(name)
     required = {name for distribution in installed.values() for name in _requirements(distribution)}
     excluded = {name for name in installed if _TOOLS.fullmatch(name)}
@@ -140,39 +139,33 @@ def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
         excluded = (excluded - restored) if restored else (excluded | orphaned)
 
 
-def _dependencies(
-    name: str,
-    distribution: metadata.PathDistribution,
-    installed: Set[str],
-    required_extras: Set[tuple[str, str]],
-) -> set[str]:
+def _dependencies(name: str, installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     """Return the installed packages that a distribution can need in a container.
 
     Installers do not record which extras were requested, so every extra counts whose packages are
-    all installed. An extra with a development tool, typically named `test`, counts only if it is in
-    `required_extras`.
+    all installed. An extra with a development tool, typically named `test`, does not count.
     """
+    distribution = installed[name]
     required = set(_requirements(distribution))
-    dependencies = required & installed
+    pending = [(name, "")]
     for extra in distribution.metadata.get_all("Provides-Extra", ()):
         if name == "flowyarn" and extra in _EXTRAS_ELSEWHERE:
             continue
         optional = set(_requirements(distribution, [extra])) - required
-        is_required = (name, canonicalize_name(extra)) in required_extras
-        if is_required or (optional <= installed and not any(map(_TOOLS.fullmatch, optional))):
-            dependencies |= optional & installed
+        if optional <= installed.keys() and not any(map(_TOOLS.fullmatch, optional)):
+            pending.append((name, extra))
+    # A requirement such as `package[extra]` adds that extra's packages, which can name extras too.
+    dependencies: set[str] = set()
+    visited = set(pending)
+    while pending:
+        package, extra = pending.pop()
+        for requirement in _applicable_requirements(installed[package], [extra]):
+            if (needed := canonicalize_name(requirement.name)) in installed:
+                dependencies.add(needed)
+                further = {(needed, named) for named in requirement.extras} - visited
+                visited |= further
+                pending += further
     return dependencies
-
-
-def _required_extras(distributions: Iterable[metadata.PathDistribution]) -> set[tuple[str, str]]:
-    """Return the package and the extra of each mandatory dependency such as `package[extra]`."""
-    return {
-        (canonicalize_name(requirement.name), canonicalize_name(extra))
-        for distribution in distributions
-        for requirement in _declared_requirements(distribution)
-        for extra in requirement.extras
-        if requirement.marker is None or requirement.marker.evaluate({"extra": ""})
-    }
 
 
 def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
@@ -202,10 +195,17 @@ def _requirements(
 
     The dependencies of the given `extras` are included.
     """
+    for requirement in _applicable_requirements(distribution, extras):
+        yield canonicalize_name(requirement.name)
+
+
+def _applicable_requirements(
+    distribution: metadata.PathDistribution, extras: Collection[str]
+) -> Iterator[Requirement]:
     for requirement in _declared_requirements(distribution):
         marker = requirement.marker
         if marker is None or any(marker.evaluate({"extra": extra}) for extra in extras):
-            yield canonicalize_name(requirement.name)
+            yield requirement
 
 
 @functools.cache

@@ -3,6 +3,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 from flowyarn.deployment.yarn.environment.distributions import (
     editable_sources,
     scan_distributions,
@@ -94,13 +96,16 @@ def test_packages_of_completely_installed_extras_are_included(tmp_path: Path) ->
     assert scan_distributions([tmp_path]).left_out == ["fixtures", "pods", "pytest", "yaml"]
 
 
+@pytest.mark.parametrize("required", ["Generator[Pretty_Print]", "generator[all]", "kit[code]"])
 def test_extra_that_a_package_requires_is_included_with_its_development_tools(
-    tmp_path: Path,
+    tmp_path: Path, required: str
 ) -> None:
-    install(tmp_path, "mine", "Generator[Pretty_Print]", requested=True)
+    install(tmp_path, "mine", required, requested=True)
+    install(tmp_path, "kit", "generator[all]; extra == 'code'", requested=True)
     install(
         tmp_path,
         "generator",
+        "generator[all,pretty_print]; extra == 'all'",
         *(f"{name}; extra == 'pretty_print'" for name in ("black", "templates")),
         *(f"{name}; extra == 'test'" for name in ("fixtures", "pytest")),
     )
@@ -109,6 +114,20 @@ def test_extra_that_a_package_requires_is_included_with_its_development_tools(
     for name in ("black", "templates", "fixtures"):
         install(tmp_path, name)
     assert scan_distributions([tmp_path]).left_out == ["fixtures", "pytest", "sphinx"]
+
+
+def test_extra_that_only_a_development_tool_requires_is_excluded(tmp_path: Path) -> None:
+    install(tmp_path, "library", "mypy; extra == 'test'", requested=True)
+    install(tmp_path, "pytest_library", "library[test]", requested=True)
+    install(tmp_path, "mypy")
+    assert scan_distributions([tmp_path]).left_out == ["mypy", "pytest-library"]
+
+
+def test_kubernetes_extra_is_included_if_a_package_requires_it(tmp_path: Path) -> None:
+    install(tmp_path, "flowyarn", "pods; extra == 'kubernetes'")
+    install(tmp_path, "mine", "flowyarn[kubernetes]", requested=True)
+    install(tmp_path, "pods")
+    assert scan_distributions([tmp_path]).left_out == []
 
 
 def test_dependency_scan_honors_environment_markers_and_tolerates_invalid_versions(

@@ -306,7 +306,8 @@ def write_atomically(files: AbstractFileSystem, path: str, data: bytes) -> None:
         write_file(files, partial, lambda file: file.write(data))
         files.mv(partial, path, overwrite=True)
     except (FlowyarnError, RuntimeError, OSError) as error:
-        if not isinstance(error, ClusterUnreachableError):  # otherwise, the wait would double
+        # After these errors, the deletion would wait as long as the write did.
+        if not isinstance(error, ClusterUnreachableError | SafeModeError):
             with suppress(FlowyarnError, RuntimeError, OSError):
                 files.rm(partial)
         if isinstance(error, FlowyarnError):

@@ -108,6 +108,22 @@ def test_atomic_write_replaces_the_file_and_leaves_no_temporary_file(tmp_path: P
 
 
 @pytest.mark.parametrize(
+    ("error", "left"), [(HdfsQuotaError, 0), (SafeModeError, 1), (ClusterUnreachableError, 1)]
+)
+def test_failed_atomic_write_cleans_up_unless_the_deletion_would_wait_too(
+    error: type[Exception], left: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise error("failed")
+
+    local = filesystem(f"file://{tmp_path}")
+    monkeypatch.setattr(local, "mv", fail)
+    with pytest.raises(error):
+        write_atomically(local, str(tmp_path / "f"), b"one")
+    assert len(list(tmp_path.iterdir())) == left
+
+
+@pytest.mark.parametrize(
     "message",
     [
         'GSSAPIError(589824, 39756033, "No credentials were supplied")',

@@ -61,8 +61,8 @@ _ALLOW_FILTERS: Final = (
     "execution.state-recovery.allow-changed-filters"
 )
 _SAME_NAME: Final = (
-    "Operators with the same name differ in their inputs, columns, parameters or functions. A "
-    "lambda counts as another function on another Python version"
+    "Operators with the same name differ in their inputs, columns, parameters, functions, table "
+    "options or time zone. A lambda counts as another function on another Python version"
 )
 _RESTART: Final = "run the statement from the beginning of its input, without the savepoint"
 #: A relation -> the queries with it that had wrong results in 0.1.0, and how to keep their state.

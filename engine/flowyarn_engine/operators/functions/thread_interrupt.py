@@ -21,14 +21,17 @@ class _ResetPendingFlag(BaseException):
 def raise_cancelled(thread_id: int) -> None:
     """Raise `TaskCancelled` in a thread at its next Python call or loop iteration.
 
-    A thread that is blocked in C code receives the exception when that code returns.
+    A thread that is blocked in C code receives the exception when that code returns. On Python
+    3.11, a thread that stalls in `Thread.start` is not interrupted.
     """
     raise_in = ctypes.pythonapi.PyThreadState_SetAsyncExc
     if sys.version_info < (3, 12):
         # In Python 3.11, a new thread has its parent's ID until it runs. It would die of the
         # exception, and the parent would wait forever in `Thread.start`.
         deadline_s = time.monotonic() + _START_S_MAX
-        while time.monotonic() < deadline_s and _is_starting_a_thread(thread_id):
+        while _is_starting_a_thread(thread_id):
+            if time.monotonic() >= deadline_s:
+                return
             time.sleep(0.001)
     raise_in(ctypes.c_ulong(thread_id), ctypes.py_object(TaskCancelled))
     if sys.version_info < (3, 12):

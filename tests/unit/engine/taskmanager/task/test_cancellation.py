@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import signal
+import sys
 import threading
 import time
 from contextlib import suppress
@@ -9,6 +10,7 @@ import pytest
 from deadline import DEADLINE_S
 
 from flowyarn.errors import TaskCancelled
+from flowyarn_engine.operators.functions import thread_interrupt
 from flowyarn_engine.taskmanager.task.cancellation import (
     SIGNAL,
     CancellationGuard,
@@ -142,6 +144,33 @@ def test_cancellation_does_not_hit_a_thread_that_the_worker_is_starting() -> Non
         guard.interrupt(worker.ident or 0)
         worker.join(DEADLINE_S)
         assert not worker.is_alive()
+
+
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
+def test_worker_is_not_interrupted_if_its_new_thread_is_stalled(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(thread_interrupt, "_START_S_MAX", 0.01)
+    stalled, resumed, completed = threading.Event(), threading.Event(), threading.Event()
+
+    class Stalled(threading.Thread):
+        def _bootstrap(self) -> None:
+            stalled.set()
+            resumed.wait()
+            super()._bootstrap()
+
+    def start_thread() -> None:
+        with suppress(TaskCancelled):
+            Stalled(daemon=True).start()
+            completed.set()
+
+    worker = threading.Thread(target=start_thread, daemon=True)
+    worker.start()
+    stalled.wait()
+    thread_interrupt.raise_cancelled(worker.ident or 0)
+    resumed.set()
+    worker.join(DEADLINE_S)
+    assert completed.is_set()
 
 
 def test_cancellation_interrupts_a_busy_loop_on_a_worker_thread() -> None:

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -68,7 +68,7 @@ from flowyarn_engine.rpc.timers import Timers
 
 #: A function that returns each unfinished job with the ID of its coordinator process, or with 0.
 ActiveJobs = Callable[[], list[tuple[graph_pb.JobGraph, int]]]
-Admission = Callable[[graph_pb.JobGraph, ActiveJobs], Awaitable[None]]
+Admission = Callable[[graph_pb.JobGraph, ActiveJobs], AbstractAsyncContextManager[None]]
 
 
 class JobManager:
@@ -90,7 +90,8 @@ class JobManager:
         workers: The settings for requesting TaskManagers, or None if they are started externally.
         archivist: Archives terminated jobs, or None to disable archiving.
         restarts: The number of JobManagers that have preceded this one in its YARN application.
-        admit: Raises `ClusterError` to reject a new job for lack of resources, or None.
+        admit: Reserves a new job's resources while the job is stored and started, or raises
+            `ClusterError` to reject the job. If None, every job is admitted.
 
     Attributes:
         archives: The archives of jobs that terminated under previous JobManagers, by job ID.
@@ -365,10 +366,9 @@ class JobManager:
         ):
             return graph.job_id
         self._plane.dispatcher.check(graph)
-        if self._admit is not None:
-            await self._admit(graph, self._active_jobs)
-        # Otherwise, two submissions of one job would both pass the check and store their files.
-        async with self._submission_lock:
+        admission = nullcontext() if self._admit is None else self._admit(graph, self._active_jobs)
+        # Without the lock, two submissions of one job would both be checked, and then both stored.
+        async with admission, self._submission_lock:
             self._plane.dispatcher.check(graph)
             return await self._store_and_start(graph, blobs)
 

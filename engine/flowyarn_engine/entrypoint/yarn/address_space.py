@@ -8,9 +8,12 @@ jobs, and the next attempt would recover the same jobs and be killed again.
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import time
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +28,14 @@ COORDINATOR_MIB: Final = 300
 GROWTH_S: Final = 5.0
 
 
+@dataclass
+class _Reservation:
+    """An admitted job, and the time at which its coordinator process has loaded Arrow."""
+
+    graph: JobGraph
+    end_s: float = math.inf  # until the job starts
+
+
 class AddressSpace:
     """The virtual memory of this process's container.
 
@@ -35,14 +46,25 @@ class AddressSpace:
     def __init__(self, limit_mib: int) -> None:
         self._limit_mib = limit_mib
         self._lock = asyncio.Lock()
-        #: Recently admitted jobs, and the times at which their coordinators have loaded Arrow.
-        self._recent: list[tuple[JobGraph, float]] = []
+        self._recent: list[_Reservation] = []
 
-    async def admit(self, graph: JobGraph, active_jobs: ActiveJobs) -> None:
-        """Raise `ClusterError` if the job's coordinator process may not fit."""
-        if not self._limit_mib or not (graph.coordinator_libraries_mib or committing_sinks(graph)):
-            return
-        needed_mib = _needed_mib(graph)
+    @asynccontextmanager
+    async def admit(self, graph: JobGraph, active_jobs: ActiveJobs) -> AsyncIterator[None]:
+        """Reserve memory for a job that the `with` block starts.
+
+        Raises:
+            ClusterError: If the job's coordinator process may not fit.
+        """
+        reservation = _Reservation(graph)
+        if self._limit_mib and (graph.coordinator_libraries_mib or committing_sinks(graph)):
+            await self._reserve(reservation, active_jobs)
+        try:
+            yield
+        finally:
+            reservation.end_s = time.monotonic() + GROWTH_S
+
+    async def _reserve(self, reservation: _Reservation, active_jobs: ActiveJobs) -> None:
+        needed_mib = _needed_mib(reservation.graph)
         async with self._lock:
             while (used_mib := await self._used_mib(active_jobs)) + needed_mib > self._limit_mib:
                 if not self._recent:
@@ -54,19 +76,19 @@ class AddressSpace:
                         hint="cancel a job, or start a cluster with a larger "
                         "jobmanager.memory.process.size (-jm)",
                     )
-                await asyncio.sleep(self._recent[-1][1] - time.monotonic())
-            self._recent.append((graph, time.monotonic() + GROWTH_S))
+                await asyncio.sleep(min(self._recent[-1].end_s - time.monotonic(), GROWTH_S))
+            self._recent.append(reservation)
 
     async def _used_mib(self, active_jobs: ActiveJobs) -> int:
         """Return the size of the container once its coordinator processes have grown."""
         sizes_mib = await asyncio.to_thread(process_sizes_mib)
-        self._recent = [(graph, end_s) for graph, end_s in self._recent if end_s > time.monotonic()]
+        self._recent = [recent for recent in self._recent if recent.end_s > time.monotonic()]
         jobs = active_jobs()
         pids = {graph.job_id: pid for graph, pid in jobs}
         # A large library can grow as late as the first commit, and again after each restart.
         growing = [graph for graph, _ in jobs if graph.coordinator_libraries_mib]
         unstarted_mib: dict[str, int] = {}
-        for graph in [*growing, *[graph for graph, _ in self._recent]]:
+        for graph in [*growing, *[recent.graph for recent in self._recent]]:
             if pid := pids.get(graph.job_id):
                 sizes_mib[pid] = max(sizes_mib.get(pid, 0), _needed_mib(graph))
             else:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import gc
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 
 import pytest
 from deadline import DEADLINE_S
@@ -195,8 +196,11 @@ def test_admission_sees_the_coordinator_processes_of_unfinished_jobs() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         callbacks = []
 
-        async def admit(_: object, active_jobs: ActiveJobs) -> None:
+        @asynccontextmanager
+        async def admit(_: object, active_jobs: ActiveJobs) -> AsyncIterator[None]:
             callbacks.append(active_jobs)
+            yield
+            assert [graph.job_id for graph, _ in active_jobs()] == [JOB]
 
         job_manager._admit = admit
         manager, job = TaskManager(job_manager), graph("source*1 -HASH-> sink*1", JOB)

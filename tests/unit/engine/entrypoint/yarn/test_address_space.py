@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -37,7 +38,11 @@ def sizes_mib(monkeypatch: pytest.MonkeyPatch) -> dict[int, int]:
 
 
 def admit(graph: JobGraph, *jobs: tuple[JobGraph, int]) -> None:
-    asyncio.run(AddressSpace(LIMIT_MIB).admit(graph, lambda: list(jobs)))
+    async def submit() -> None:
+        async with AddressSpace(LIMIT_MIB).admit(graph, lambda: list(jobs)):
+            pass
+
+    asyncio.run(submit())
 
 
 def delta_job(job_id: str) -> JobGraph:
@@ -104,6 +109,28 @@ def test_ended_jobs_release_their_reservation() -> None:
     async def submit() -> None:
         space = AddressSpace(LIMIT_MIB)
         for job_id in "abc":
-            await space.admit(delta_job(job_id), list)
+            async with space.admit(delta_job(job_id), list):
+                pass
 
     asyncio.run(submit())
+
+
+@pytest.mark.usefixtures("sizes_mib")
+@pytest.mark.parametrize("failing", ["", "ab"])
+def test_reservation_lasts_while_a_job_is_stored(failing: str) -> None:
+    space = AddressSpace(LIMIT_MIB)
+    jobs: list[tuple[JobGraph, int]] = []
+
+    async def submit(job_id: str) -> None:
+        with suppress(ClusterError):
+            async with space.admit(graph := delta_job(job_id), jobs.copy):
+                await asyncio.sleep(10 * address_space.GROWTH_S)  # slow storage
+                if job_id in failing:
+                    raise ClusterError("cannot store the job")
+                jobs.append((graph, 0))
+
+    async def submit_all() -> None:
+        await asyncio.gather(*map(submit, "abcde"))
+
+    asyncio.run(submit_all())
+    assert "".join(graph.job_id for graph, _ in jobs) == ("cd" if failing else "ab")

@@ -320,21 +320,25 @@ def test_growing_last_chunk_needs_bounded_memory(
     savepoint = str(pipeline.client.stop_with_savepoint(False, str(pipeline.directory)).result())
     peak = 0
 
-    def has_rows(column: str) -> bool:
+    def has_rows(column: str, schema_changes: list[str]) -> bool:
         nonlocal peak
         peak = max([peak, *[psutil.Process.memory_info(slot).rss for slot in cluster.family()]])
-        phases = [table["phase"] for table in pipeline.details()["cdc-tables"]]
+        # The status lags behind the sink, so "streaming" alone can be from before the copy.
+        statuses = [
+            (table["phase"], table["schema-change-types"])
+            for table in pipeline.details()["cdc-tables"]
+        ]
         table = (
             load_table(pipeline.warehouse / database.name / "orders")
-            if phases == ["streaming"]
+            if statuses == [("streaming", schema_changes)]
             else None
         )
         return table is not None and column in table.schema().column_names
 
     pipeline.start(savepoint, {"execution.checkpointing.interval": "5 s"})
-    pipeline.wait_for(lambda: has_rows("item"), 180)
+    pipeline.wait_for(lambda: has_rows("item", []), 180)
     database.execute("ALTER TABLE orders ADD amount int DEFAULT 1")
-    pipeline.wait_for(lambda: has_rows("amount"), 180)
+    pipeline.wait_for(lambda: has_rows("amount", ["add.column"]), 180)
 
     assert peak < 550 << 20  # the libraries alone need 190 MiB, so the chunk would not fit
     pipeline.stop()

@@ -384,10 +384,10 @@ def messages_for_another_leader_are_accepted(
 
 @plant(cp.ControlPlane, "_lost")
 def closing_old_connection_drops_new_connection(
-    original: Any, self: cp.ControlPlane, resource_id: str, reason: str
+    original: Any, self: cp.ControlPlane, resource_id: str, reason: str, **flags: bool
 ) -> None:
     connection = self._connection_of[resource_id]
-    original(self, resource_id, reason)
+    original(self, resource_id, reason, **flags)
     if reason in (CONNECTION_BROKE, "it was restarted"):
         self._resource_on[connection] = resource_id
 

@@ -325,7 +325,10 @@ class ControlPlane:
                 self._reject(connection, conflict)
                 return
             survived = is_same_process(self._registrations[info.resource_id].info, info)
-            self._lost(info.resource_id, CONNECTION_BROKE if survived else "it was restarted")
+            # A process that has connected again keeps its container, as in Flink. A new container
+            # could wait long for the queue or for localization.
+            cause = CONNECTION_BROKE if survived else "it was restarted"
+            self._lost(info.resource_id, cause, keep_worker=survived)
         if self.workers is not None and not self.workers.knows(info.resource_id):
             self._reject(
                 connection, "the TaskManager was never asked for or has already been released"
@@ -375,7 +378,9 @@ class ControlPlane:
             f"{registered.host}); set a unique taskmanager.resource-id for each TaskManager"
         )
 
-    def _lost(self, resource_id: str, cause: str, *, expected: bool = False) -> None:
+    def _lost(
+        self, resource_id: str, cause: str, *, expected: bool = False, keep_worker: bool = False
+    ) -> None:
         """Remove a lost TaskManager and immediately fail its slots."""
         loss = Loss(self._registrations[resource_id], self.settings.host, cause, self._at_ms)
         self._losses.add(loss)
@@ -386,7 +391,8 @@ class ControlPlane:
         self._out.append(TaskManagerLost(resource_id, reason, expected))
         self._out.append(Disconnect(connection, cause))
         self._to_resources(resources.TaskManagerGone(resource_id, reason))
-        self._to_workers(working.WorkerLost(resource_id))
+        if not keep_worker:
+            self._to_workers(working.WorkerLost(resource_id))
         if loss.is_verdict:
             self._report_exit(resource_id, cause)
 

@@ -535,6 +535,8 @@ class Workers:
         return [StartTimer(SEARCH_TIMER, SEARCH_PAUSE_MS)] if is_futile else []
 
     def _registered(self, worker: Worker) -> list[WorkerCommand]:
+        if worker.state is WorkerState.REGISTERED:
+            return []  # the TaskManager has replaced a broken connection
         commands = self._placed(worker) if worker.state is WorkerState.REQUESTED else []
         if worker.state is WorkerState.ALLOCATED:
             commands.append(StopTimer((REGISTRATION_TIMER, worker.id)))

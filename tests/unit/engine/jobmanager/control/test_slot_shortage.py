@@ -217,6 +217,10 @@ def requested(cluster: Cluster) -> list[str]:
     return [c.worker_id for c in cluster.plane.commands if isinstance(c, working.RequestWorker)]
 
 
+def released(cluster: Cluster) -> list[str]:
+    return [c.worker_id for c in cluster.plane.commands if isinstance(c, working.ReleaseWorker)]
+
+
 def test_preempted_job_keeps_its_container_request_and_reports_the_wait() -> None:
     cluster = Cluster(workers=WorkerSettings(slots=1))
     master = cluster.run(2)
@@ -247,3 +251,22 @@ def test_only_a_new_job_that_exceeds_the_queue_fails_immediately() -> None:
     assert (fitting.status, oversized.status) == (JobStatus.RUNNING, JobStatus.FAILED)
     assert oversized.failures.root is not None
     assert "can never fit its queue: queue etl is small" in oversized.failures.root.failure.message
+
+
+@pytest.mark.parametrize("has_job", [True, False])
+def test_task_manager_that_replaces_its_connection_keeps_its_container(has_job: bool) -> None:
+    settings = WorkerSettings(slots=1, idle_timeout_ms=2 * DELAY_MS)
+    cluster = Cluster(workers=settings)
+    master = cluster.run(1)
+    (worker_id,) = requested(cluster)
+    cluster.join(1, worker_id)
+    if not has_job:
+        cluster.post(cp.CancelJob(master.job_id, cluster.now_ms))
+
+    cluster.join(1, worker_id)
+    cluster.advance(DELAY_MS + 1)
+    assert (requested(cluster), released(cluster)) == ([worker_id], [])
+    assert (runs(master), master.restarts) == (has_job, int(has_job))
+
+    cluster.advance(settings.idle_timeout_ms)
+    assert released(cluster) == ([] if has_job else [worker_id])

@@ -381,9 +381,12 @@ class ControlPlane:
     def _lost(
         self, resource_id: str, cause: str, *, expected: bool = False, keep_worker: bool = False
     ) -> None:
-        """Remove a lost TaskManager and immediately fail its slots."""
+        """Remove a lost TaskManager and immediately fail its slots.
+
+        With `keep_worker`, its process is known to be alive. Its container is then not released,
+        and a later exit of that container does not explain this loss.
+        """
         loss = Loss(self._registrations[resource_id], self.settings.host, cause, self._at_ms)
-        self._losses.add(loss)
         if loss.is_verdict:
             self._correct_jobs(loss)
         connection = self._unregister(resource_id)
@@ -392,6 +395,7 @@ class ControlPlane:
         self._out.append(Disconnect(connection, cause))
         self._to_resources(resources.TaskManagerGone(resource_id, reason))
         if not keep_worker:
+            self._losses.add(loss)
             self._to_workers(working.WorkerLost(resource_id))
         if loss.is_verdict:
             self._report_exit(resource_id, cause)

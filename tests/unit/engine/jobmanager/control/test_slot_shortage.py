@@ -270,3 +270,17 @@ def test_task_manager_that_replaces_its_connection_keeps_its_container(has_job: 
 
     cluster.advance(settings.idle_timeout_ms)
     assert released(cluster) == ([] if has_job else [worker_id])
+
+
+def test_later_preemption_does_not_explain_a_replaced_connection() -> None:
+    cluster = Cluster(workers=WorkerSettings(slots=1))
+    master = cluster.run(1)
+    (worker_id,) = requested(cluster)
+    cluster.join(1, worker_id)
+    cluster.join(1, worker_id)
+    cluster.advance(DELAY_MS - 1)
+    assert released(cluster) == [worker_id], "the TaskManager was idle during the restart delay"
+
+    cluster.post(working.WorkerEnded(worker_id, "preempted", cluster.now_ms))
+    (record,) = master.failures.history
+    assert record.failure.message.endswith("it connected again")

@@ -415,7 +415,7 @@ def _highlights(comparisons: Sequence[_Comparison], sections: Mapping[str, Secti
         "On a backlog in Kafka, flowyarn's SQL jobs need {} times Flink's CPU.": sql,
         "A Python job needs {} times the CPU of its Java version on Flink.": with_json,
         "With msgspec instead of `json`, the factor is {}.": with_msgspec,
-        "The Python job needs {} times PyFlink's CPU.": list(
+        "With `json`, the job needs {} times PyFlink's CPU.": list(
             production.ratios(PYFLINK, "cpu").values()
         ),
     }
@@ -598,6 +598,8 @@ def _ratio(ratio: float | None) -> str:
 
 
 def _relative(ratio: float) -> str:
+    if factor(ratio) == "1.00":
+        return "equal"
     return f"**{factor(ratio)}× more**" if ratio > 1 else f"{factor(ratio)}× less"
 
 

@@ -325,8 +325,8 @@ class ControlPlane:
                 self._reject(connection, conflict)
                 return
             survived = is_same_process(self._registrations[info.resource_id].info, info)
-            # A process that has connected again keeps its container, as in Flink. A new container
-            # could wait long for the queue or for localization.
+            # A process that has connected again keeps its container, because a new one could
+            # wait long for the queue or for localization.
             cause = CONNECTION_BROKE if survived else "it was restarted"
             self._lost(info.resource_id, cause, keep_worker=survived)
         if self.workers is not None and not self.workers.knows(info.resource_id):

@@ -197,6 +197,18 @@ def test_losses_without_a_ratio_are_listed(sections: dict[str, Section], root: P
     assert f"| Time | 1 of 3 | q3 ({reason}) |" in (root / page.PAGE).read_text()
 
 
+@pytest.mark.parametrize(
+    ("cpu", "label"),
+    [(0.99, "1.01× less"), (0.999, "equal"), (1.001, "equal"), (1.01, "**1.01× more**")],
+)
+def test_ratio_that_rounds_to_one_is_labeled_equal(
+    sections: dict[str, Section], root: Path, cpu: float, label: str
+) -> None:
+    sections["sql-kafka"] = _section(_series("q1", "flowyarn", cpu), _series("q1", "Flink", 1))
+    page.render(sections, root)
+    assert f"| Nexmark SQL, Kafka | Flink | 1 | {label} |" in (root / page.PAGE).read_text()
+
+
 def test_wrong_result_is_reported_and_excluded(sections: dict[str, Section], root: Path) -> None:
     wrong = replace(_series("q3", "flowyarn", 0.001), error="wrong: 2 rows differ")
     sections["nexmark"].series += [wrong, _series("q3", "Flink", 2)]

@@ -124,7 +124,7 @@ class StateInput(_message.Message):
     def __init__(self, index: _Optional[int] = ..., operator_id: _Optional[str] = ...) -> None: ...
 
 class JobVertex(_message.Message):
-    __slots__ = ("id", "name", "operators", "parallelism", "max_parallelism", "slot_sharing_group", "is_source", "is_sink", "pipeline", "parallelism_set", "max_parallelism_set", "input_bytes")
+    __slots__ = ("id", "name", "operators", "parallelism", "max_parallelism", "slot_sharing_group", "is_source", "is_sink", "pipeline", "parallelism_set", "max_parallelism_set", "input_bytes", "uses_wakeup_queue")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     OPERATORS_FIELD_NUMBER: _ClassVar[int]
@@ -137,6 +137,7 @@ class JobVertex(_message.Message):
     PARALLELISM_SET_FIELD_NUMBER: _ClassVar[int]
     MAX_PARALLELISM_SET_FIELD_NUMBER: _ClassVar[int]
     INPUT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    USES_WAKEUP_QUEUE_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     operators: _containers.RepeatedCompositeFieldContainer[OperatorDescriptor]
@@ -149,7 +150,8 @@ class JobVertex(_message.Message):
     parallelism_set: bool
     max_parallelism_set: bool
     input_bytes: int
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., operators: _Optional[_Iterable[_Union[OperatorDescriptor, _Mapping]]] = ..., parallelism: _Optional[int] = ..., max_parallelism: _Optional[int] = ..., slot_sharing_group: _Optional[str] = ..., is_source: bool = ..., is_sink: bool = ..., pipeline: _Optional[int] = ..., parallelism_set: bool = ..., max_parallelism_set: bool = ..., input_bytes: _Optional[int] = ...) -> None: ...
+    uses_wakeup_queue: bool
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., operators: _Optional[_Iterable[_Union[OperatorDescriptor, _Mapping]]] = ..., parallelism: _Optional[int] = ..., max_parallelism: _Optional[int] = ..., slot_sharing_group: _Optional[str] = ..., is_source: bool = ..., is_sink: bool = ..., pipeline: _Optional[int] = ..., parallelism_set: bool = ..., max_parallelism_set: bool = ..., input_bytes: _Optional[int] = ..., uses_wakeup_queue: bool = ...) -> None: ...
 
 class JobEdge(_message.Message):
     __slots__ = ("index", "source", "source_operator", "source_tag", "target", "target_input", "partitioner", "partitioner_blob", "type_blob", "buffer_timeout_ms", "blocking")

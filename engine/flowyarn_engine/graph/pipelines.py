@@ -2,11 +2,14 @@
 
 Separate threads keep a blocking function from stalling other branches. They are costly for
 vectorized operators, because every Arrow call releases the GIL and then waits to acquire it again.
+If many queries need a thread only for their sinks, those threads run one at a time
+(`taskmanager/task/wakeup_queue.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from flowyarn.datastream.operator_specs import (
     BatchFunctionSpec,
@@ -14,12 +17,17 @@ from flowyarn.datastream.operator_specs import (
     DelayWatermarksSpec,
     DiscardSpec,
     OperatorSpec,
+    PrintSpec,
+    SinkSpec,
     SourceSpec,
     TimestampsAndWatermarksSpec,
 )
 from flowyarn.datastream.transformations import FieldKey, FieldSelector, PartitionerSpec
 from flowyarn_engine.graph import job_graph_pb2 as pb
 from flowyarn_engine.graph.chaining import Chain
+
+#: With fewer threads, the wakeup queue would save too little CPU time to justify any delay.
+QUEUED_PIPELINES_MIN: Final = 8
 
 
 def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
@@ -29,6 +37,9 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
     only consumer. In streaming mode, a vectorized query operator with several producers also takes
     over each pipeline that cannot block and has no other consumer. Finally, the streaming pipelines
     of queries are merged into one, unless they can block or call user code.
+
+    Query pipelines in which only a sink can block keep their threads. They use the wakeup queue if
+    there are at least `QUEUED_PIPELINES_MIN` of them.
     """
     producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
     consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
@@ -47,10 +58,24 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
             pipelines = {key: number if old in merged else old for key, old in pipelines.items()}
         if any(_may_block(operator.node.transformation.spec) for operator in chain.operators):
             blocking.add(pipelines[vertex.id])
-    shared = set() if graph.batch else _query_pipelines(list(pipelines.values()), chains) - blocking
-    for vertex in graph.vertices:
-        number = pipelines[vertex.id]
+    numbers = list(pipelines.values())
+    queries = set() if graph.batch else _query_pipelines(numbers, chains)
+    shared = queries - blocking
+    queued = (queries & blocking) - _blocking_before_sinks(numbers, chains)
+    for vertex, number in zip(graph.vertices, numbers, strict=True):
         vertex.pipeline = min(shared) if number in shared else number
+        vertex.uses_wakeup_queue = number in queued and len(queued) >= QUEUED_PIPELINES_MIN
+
+
+def _blocking_before_sinks(numbers: Sequence[int], chains: Sequence[Chain]) -> set[int]:
+    """Return the pipelines in which an operator other than a table sink can block."""
+    return {
+        number
+        for number, chain in zip(numbers, chains, strict=True)
+        for operator in chain.operators
+        if _may_block(spec := operator.node.transformation.spec)
+        and not isinstance(spec, SinkSpec | PrintSpec)
+    }
 
 
 def _query_pipelines(numbers: Sequence[int], chains: Sequence[Chain]) -> set[int]:

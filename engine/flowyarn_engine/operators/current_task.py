@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
@@ -27,6 +28,7 @@ _owner: Final = threading.local()
 class _Current(threading.local):
     task: TaskInfo | None = None
     job: str = ""
+    leave_wakeup_queue: Callable[[], None] | None = None
 
     def __init__(self) -> None:
         _by_thread[threading.get_ident()] = _owner.attributes = _Attributes(self)
@@ -34,6 +36,7 @@ class _Current(threading.local):
 
 #: Thread-local state. `task` is the task that runs on this thread. `job` is a tag that identifies
 #: the job in log records, and is set only on a thread that runs coordinators.
+#: `leave_wakeup_queue` lets the other task threads run while this thread may block.
 current: Final = _Current()
 
 

@@ -38,6 +38,7 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn.system.deprecation import RenamedAttributes
 from flowyarn.system.pause_detector import before_writing
+from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
     Operator,
@@ -239,6 +240,8 @@ class SinkWriterOperator(Operator[SinkSpec]):
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         writer = self._writer
         assert writer is not None
+        if current.leave_wakeup_queue is not None:
+            current.leave_wakeup_queue()  # otherwise, the writes of all sinks would be sequential
         with self._calls():
             writer.write_batch(batch, self._watermark)
             self._commit_if_requested()

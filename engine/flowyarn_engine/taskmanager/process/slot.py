@@ -28,8 +28,11 @@ from contextvars import copy_context
 from functools import partial
 from typing import Final
 
+from flowyarn.common.configuration import Configuration
+from flowyarn.config import options
 from flowyarn.system.clock import Clock
 from flowyarn_engine.network.io_loop import IoLoop
+from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.diagnostics import profiler
 from flowyarn_engine.taskmanager.diagnostics.watchdog import Watchdog
@@ -37,6 +40,7 @@ from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox, Waker
 from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
 from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
+from flowyarn_engine.taskmanager.task.wakeup_queue import WAIT_S_MAX, WakeupQueue
 
 logger = logging.getLogger(__name__)
 
@@ -91,6 +95,8 @@ class Slot:
         #: Pipeline number -> the task loop that runs it.
         self._by_pipeline: dict[int, TaskLoop] = {}
         self._threads: list[tuple[threading.Thread, TaskLoop]] = []
+        buffer_timeout = Configuration(dict(factory.job.configuration)).get(options.BUFFER_TIMEOUT)
+        self._wakeups = WakeupQueue(min(buffer_timeout.to_millis() / 2000, WAIT_S_MAX))
         self._stopping = False
 
     # -------------------------------------------------------------------------- from any thread
@@ -129,22 +135,22 @@ class Slot:
         if self._factory.job.is_staged and self._by_pipeline:
             self._by_pipeline = dict(zip(pipelines, self._loops, strict=False))
             self._mailbox.post(_free_finished_tasks)
-        for pipeline in pipelines:
+        for pipeline, part in pipelines.items():
             if pipeline not in self._by_pipeline:
                 self._by_pipeline[pipeline] = (
-                    self._add_pipeline_loop() if self._by_pipeline else self._main
+                    self._add_pipeline_loop(part) if self._by_pipeline else self._main
                 )
         for pipeline, part in pipelines.items():
             self._by_pipeline[pipeline].deliver(pb.ToSlot(deploy_tasks=part))
         if self._stopping:  # another thread may have called `stop` before these loops existed
             self.stop()
 
-    def _add_pipeline_loop(self) -> TaskLoop:
+    def _add_pipeline_loop(self, pipeline: pb.DeployTasks) -> TaskLoop:
         """Create a task loop and ask the main thread to start a new thread for it."""
-        mailbox = SlotMailbox(Waker())
-        loop = TaskLoop(self._factory, self._send, mailbox, None, self._clock)
+        waker = Waker(self._wakeups if pipeline.tasks[0].vertex.uses_wakeup_queue else None)
+        loop = TaskLoop(self._factory, self._send, SlotMailbox(waker), None, self._clock)
         self._loops.append(loop)
-        self._mailbox.post(partial(self._start, loop))
+        self._mailbox.post(partial(self._start, loop, waker))
         return loop
 
     # ------------------------------------------------------------------------------- its threads
@@ -177,7 +183,7 @@ class Slot:
             while thread.is_alive() and (loop.completes or time.monotonic() < deadline):
                 thread.join(JOIN_S / 10)
 
-    def _start(self, loop: TaskLoop) -> None:
+    def _start(self, loop: TaskLoop, waker: Waker) -> None:
         """Start the thread that runs a task loop.
 
         The new thread inherits the calling thread's context variables, such as the `decimal`
@@ -186,20 +192,23 @@ class Slot:
         self._io.away_s = MULTITHREADED_AWAY_S
         thread = threading.Thread(
             target=copy_context().run,
-            args=(self._run_pipeline_loop, loop),
+            args=(self._run_pipeline_loop, loop, waker),
             name=f"flowyarn-pipeline-{len(self._threads) + 1}",
             daemon=True,
         )
         self._threads.append((thread, loop))
         thread.start()
 
-    def _run_pipeline_loop(self, loop: TaskLoop) -> None:
+    def _run_pipeline_loop(self, loop: TaskLoop, waker: Waker) -> None:
+        current.leave_wakeup_queue = waker.leave_queue
         try:
             loop.run()
         except BaseException as error:  # an engine bug, which would otherwise go unnoticed
             logger.warning("A task thread of the slot failed", exc_info=error)
             self._send(pb.FromSlot(failed=pb.SlotFailed(reason=failure_of(error))))
             self.stop()  # the job restarts when the slot has ended
+        finally:
+            waker.leave_queue()
 
 
 def _free_finished_tasks() -> None:

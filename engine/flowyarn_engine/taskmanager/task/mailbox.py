@@ -10,26 +10,48 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 
 from flowyarn_engine.network.io_loop import IoLoop
+from flowyarn_engine.taskmanager.task.wakeup_queue import WakeupQueue
 
 
 class Waker:
     """An event that a task thread sleeps on until another thread wakes it.
 
     The slot's main thread does not need one, because it sleeps in the network I/O loop.
+
+    Args:
+        queue: The queue that the thread enters after each sleep, or None to run at once.
     """
 
-    def __init__(self) -> None:
-        self._woken = threading.Event()
-        #: Wakes the thread to look for work; may be called from any thread.
-        self.wake: Callable[[], None] = self._woken.set
+    def __init__(self, queue: WakeupQueue | None = None) -> None:
+        self._queue, self._has_permit = queue, False
+        #: Locked until the thread is woken. A wakeup through `threading.Event` would cost more.
+        self._signal = threading.Lock()
+        self._signal.acquire()
+
+    def wake(self) -> None:
+        """Wake the thread to look for work. May be called from any thread."""
+        if self._signal.locked():
+            with suppress(RuntimeError):  # another thread has already released the lock
+                self._signal.release()
 
     def run(self, timeout_s: float | None) -> None:
         """Sleep until `wake` or the timeout. Return at once if woken since the last call."""
-        if timeout_s != 0.0:
-            self._woken.wait(timeout_s)
-        self._woken.clear()
+        if timeout_s != 0.0 and self._signal.locked():
+            self.leave_queue()
+            self._signal.acquire(timeout=-1 if timeout_s is None else timeout_s)
+            self._has_permit = self._queue is not None and self._queue.enter()
+        elif self._has_permit and self._queue is not None and self._queue.is_overdue:
+            self.leave_queue()
+        self._signal.acquire(blocking=False)
+
+    def leave_queue(self) -> None:
+        """Pass on the queue's permit, if held. The thread must call this before it exits."""
+        if self._has_permit and self._queue is not None:
+            self._has_permit = False
+            self._queue.leave()
 
 
 class SlotMailbox:

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from flowyarn.table import DataTypes, StreamTableEnvironment
 from flowyarn.table.formats import text
 from flowyarn.table.udf import udf
 from flowyarn_engine.graph import build_job_graph, build_stream_graph
+from flowyarn_engine.graph.pipelines import QUEUED_PIPELINES_MIN
 
 
 class Custom(Source):
@@ -68,6 +70,34 @@ def test_pipelines_share_a_thread_unless_they_can_block() -> None:
     inserts.attach_as_datastream()
     graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
     assert sorted(Counter(vertex.pipeline for vertex in graph.vertices).values()) == [2, 2, 2, 6]
+
+
+@pytest.mark.parametrize(
+    ("candidates", "queued"),
+    [(QUEUED_PIPELINES_MIN - 1, 0), (QUEUED_PIPELINES_MIN, QUEUED_PIPELINES_MIN)],
+)
+def test_many_queries_use_the_wakeup_queue_if_only_their_sinks_can_block(
+    candidates: int, queued: int, tmp_path: Path
+) -> None:
+    env = StreamExecutionEnvironment.get_execution_environment()
+    t_env = StreamTableEnvironment.create(env)
+    t_env.create_temporary_function("fetched", udf(lambda n: n, result_type=DataTypes.INT()))
+    inserts = t_env.create_statement_set()
+    files = f"'filesystem', 'format' = 'csv', 'path' = '{tmp_path}'"
+    queries = [("'print'", "id + 1")] + [(files, "id + 1")] * (candidates - 1)
+    queries += [(files, "fetched(id)"), ("'blackhole'", "-id")]
+    for number, (sink, value) in enumerate(queries):
+        t_env.execute_sql(
+            f"CREATE TABLE t{number} (id INT) WITH ('connector' = 'kafka', 'topic' = 't{number}', "
+            "'properties.bootstrap.servers' = 'localhost:1', 'format' = 'json', "
+            "'scan.startup.mode' = 'earliest-offset')"
+        )
+        t_env.execute_sql(f"CREATE TABLE out{number} (id INT) WITH ('connector' = {sink})")
+        inserts.add_insert_sql(f"INSERT INTO out{number} SELECT {value} FROM t{number}")
+    inserts.attach_as_datastream()
+    graph = build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
+    assert len({vertex.pipeline for vertex in graph.vertices}) == len(queries)
+    assert sum(vertex.uses_wakeup_queue for vertex in graph.vertices) == queued
 
 
 def fetched(record: Any, *_: Any) -> int:

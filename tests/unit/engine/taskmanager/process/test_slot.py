@@ -19,8 +19,10 @@ from flowyarn.system.clock import SystemClock
 from flowyarn_engine.network.connect import DataPlane
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.process.slot import Slot
+from flowyarn_engine.taskmanager.task.mailbox import Waker
 from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
 from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
+from flowyarn_engine.taskmanager.task.wakeup_queue import WakeupQueue
 
 JOB = pb.JobInformation(job_id="job", name="name")
 
@@ -155,6 +157,25 @@ def test_blocking_function_blocks_only_its_pipeline(
     )
     harness.run()
     assert came == [True]
+
+
+@pytest.mark.parametrize("uses_queue", [False, True])
+def test_thread_enters_the_wakeup_queue_only_if_its_vertex_requests_it(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, uses_queue: bool
+) -> None:
+    queues: list[WakeupQueue | None] = []
+
+    def recording_waker(queue: WakeupQueue | None) -> Waker:
+        queues.append(queue)
+        return Waker(queue)
+
+    monkeypatch.setattr("flowyarn_engine.taskmanager.process.slot.Waker", recording_waker)
+    for pipeline, name in enumerate("abc"):
+        harness.add(name, pipeline, lambda: None, "RUNNING")
+        harness.deploy.tasks[-1].vertex.uses_wakeup_queue = uses_queue
+    harness.run()
+    first, second = queues
+    assert first is second and (first is not None) == uses_queue
 
 
 def test_cancelled_function_is_interrupted_on_its_thread(harness: Harness) -> None:

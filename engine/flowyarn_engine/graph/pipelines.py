@@ -68,7 +68,7 @@ def number_pipelines(graph: pb.JobGraph, chains: Sequence[Chain]) -> None:
 
 
 def _blocking_before_sinks(numbers: Sequence[int], chains: Sequence[Chain]) -> set[int]:
-    """Return the pipelines in which an operator other than a table sink can block."""
+    """Return the pipelines in which an operator other than a `Sink` or `print` can block."""
     return {
         number
         for number, chain in zip(numbers, chains, strict=True)

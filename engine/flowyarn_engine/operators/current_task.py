@@ -28,15 +28,15 @@ _owner: Final = threading.local()
 class _Current(threading.local):
     task: TaskInfo | None = None
     job: str = ""
-    leave_wakeup_queue: Callable[[], None] | None = None
 
     def __init__(self) -> None:
         _by_thread[threading.get_ident()] = _owner.attributes = _Attributes(self)
+        self.leave_wakeup_queue: Callable[[], None] = lambda: None
 
 
 #: Thread-local state. `task` is the task that runs on this thread. `job` is a tag that identifies
 #: the job in log records, and is set only on a thread that runs coordinators.
-#: `leave_wakeup_queue` lets the other task threads run while this thread may block.
+#: `leave_wakeup_queue` releases the thread's permit, if it has one (see `wakeup_queue.py`).
 current: Final = _Current()
 
 

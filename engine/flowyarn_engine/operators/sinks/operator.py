@@ -240,8 +240,7 @@ class SinkWriterOperator(Operator[SinkSpec]):
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         writer = self._writer
         assert writer is not None
-        if current.leave_wakeup_queue is not None:
-            current.leave_wakeup_queue()  # otherwise, the writes of all sinks would be sequential
+        current.leave_wakeup_queue()  # otherwise, the writes of all sinks would be sequential
         with self._calls():
             writer.write_batch(batch, self._watermark)
             self._commit_if_requested()

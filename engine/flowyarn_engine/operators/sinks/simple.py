@@ -19,6 +19,7 @@ from flowyarn.datastream.operator_specs import (
 from flowyarn.errors import ClusterError, OutputError
 from flowyarn.io.text_sinks import strings_of
 from flowyarn.records.batch import RecordBatch
+from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.operators.functions.function_operator import FunctionOperator
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
@@ -87,6 +88,7 @@ class PrintOperator(Operator[PrintSpec]):
             text = prefix + f"\n{prefix}".join(self._to_strings(batch.rows())) + "\n"
             # Look up the stream for each batch, because the program may have redirected it.
             stream = sys.stderr if self.spec.to_error else sys.stdout
+            current.leave_wakeup_queue()  # a full pipe blocks the write
             stream.write(text)
             stream.flush()
 

@@ -38,7 +38,10 @@ class Waker:
                 self._signal.release()
 
     def run(self, timeout_s: float | None) -> None:
-        """Sleep until `wake` or the timeout. Return at once if woken since the last call."""
+        """Sleep until `wake` or the timeout, and then wait for the queue's permit.
+
+        Return at once if woken since the last call.
+        """
         if timeout_s != 0.0 and self._signal.locked():
             self.leave_queue()
             self._signal.acquire(timeout=-1 if timeout_s is None else timeout_s)

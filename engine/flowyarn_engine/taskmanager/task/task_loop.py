@@ -418,6 +418,7 @@ class TaskLoop:
         # backpressured task needs its credit at once.
         deaf_s = min(sleep_s, (self._woke_ms + self._poll_interval_ms - now_ms) / 1000)
         if deaf_s > 0 and all([entry.outcome is Outcome.IDLE for entry in self._running]):
+            current.leave_wakeup_queue()
             time.sleep(deaf_s)
             sleep_s -= deaf_s
         self._mailbox.wait(sleep_s)

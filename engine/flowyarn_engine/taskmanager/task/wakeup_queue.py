@@ -1,4 +1,4 @@
-"""The queue in which the lightly loaded task threads of a slot wait for each other after a sleep.
+"""The queue in which the SQL query threads of a slot wait for each other after a sleep.
 
 All sources emit at the same tick (see `operators/pacing.py`), so the threads of many pipelines wake
 up together. Each Arrow call and each system call releases the GIL. Concurrent threads would

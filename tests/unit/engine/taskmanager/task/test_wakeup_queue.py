@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -10,12 +11,15 @@ from typing import Any
 import pytest
 from deadline import DEADLINE_S
 
-from flowyarn.datastream.operator_specs import SinkSpec
+from flowyarn.datastream.operator_specs import OperatorSpec, PrintSpec, SinkSpec
 from flowyarn.io.base import Sink, SinkWriter
 from flowyarn.records.batch import RecordBatch
+from flowyarn.system.clock import ManualClock
 from flowyarn_engine.operators.current_task import current
+from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.task.mailbox import Waker
 from flowyarn_engine.taskmanager.task.wakeup_queue import WakeupQueue
+from tests.unit.engine.taskmanager.task.test_task_loop import Harness
 from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, make_task, rows
 
 HOUR_S = 3600
@@ -84,15 +88,31 @@ def test_busy_thread_releases_an_overdue_permit_without_sleeping() -> None:
     assert queue.enter()
 
 
+@pytest.mark.parametrize("spec", [SinkSpec(sink=Discarding()), PrintSpec()], ids=["sink", "print"])
 def test_thread_releases_the_permit_before_it_writes_to_a_sink(
-    monkeypatch: pytest.MonkeyPatch,
+    spec: OperatorSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     queue = WakeupQueue(wait_s_max=0, hold_s_max=HOUR_S)
     waker, gate, was_free = Waker(queue), Gate(0), []
-    task, _ = make_task(SinkSpec(sink=Discarding()), gate)
+    task, _ = make_task(spec, gate)
     monkeypatch.setattr(current, "leave_wakeup_queue", waker.leave_queue)
     monkeypatch.setattr(DiscardingWriter, "write_batch", lambda *_: was_free.append(queue.enter()))
+    monkeypatch.setattr(sys.stdout, "write", lambda _: was_free.append(queue.enter()))
     waker.run(SHORT_S)
     gate.elements.append((0, rows(1)))
     task.run_slice(FOR_EVER)
+    assert was_free == [True]
+
+
+def test_thread_releases_the_permit_while_input_accumulates(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    queue, clock = WakeupQueue(wait_s_max=0, hold_s_max=HOUR_S), ManualClock()
+    waker, loop, was_free = Waker(queue), Harness(clock=clock).loop, []
+    loop._woke_ms, loop._poll_interval_ms = clock.monotonic_ms(), 25  # as with a very wide input
+    monkeypatch.setattr(current, "leave_wakeup_queue", waker.leave_queue)
+    monkeypatch.setattr(time, "sleep", lambda _: was_free.append(queue.enter()))
+    waker.run(SHORT_S)
+    loop.deliver(pb.ToSlot(shutdown=pb.Shutdown()))  # ends the wait for mail
+    loop._sleep()
     assert was_free == [True]

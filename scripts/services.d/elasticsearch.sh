@@ -2,6 +2,7 @@
 #
 # This is the distribution for Elasticsearch's integration tests, which has no scripting or ingest
 # pipelines. Anonymous clients can use the indices, but invalid credentials are rejected.
+# The transport uses port + 2, because tests reserve three ports and OpenSearch's default is 19201.
 product="${product:-elasticsearch}"
 version="${version:-${ELASTICSEARCH_VERSION:-8.19.21}}"
 group="${group:-org.elasticsearch.distribution.integ-test-zip}"
@@ -43,7 +44,7 @@ path.data: $data/indices
 path.logs: $data/logs
 network.host: 127.0.0.1
 http.port: $port
-transport.port: $((port + 100))
+transport.port: $((port + 2))
 discovery.type: single-node
 cluster.routing.allocation.disk.threshold_enabled: false
 $settings

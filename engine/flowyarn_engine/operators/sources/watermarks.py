@@ -88,6 +88,8 @@ class SplitWatermarks:
         self.added(split_id)
         split = self._splits[split_id]
         split.idle = False
+        # `emit` would be too late for the watermarks in the batch, and if the split ends with it.
+        self._set_idle(False)
         batch = split.assign(batch)
         if batch.watermarks and (len(self._splits) > 1 or self._enumerator_driven):
             # With several splits, one split's watermarks are not valid for the whole source, so

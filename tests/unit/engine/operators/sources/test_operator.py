@@ -303,7 +303,7 @@ def test_reader_without_splits_becomes_idle():
     harness.advance_time(1000)
     assert [(element.kind, element.value) for element in harness.emitted] == [("status", True)]
     job.poll()  # the reader receives its split
-    assert [element.value for element in harness.emitted] == [True, 100, False]
+    assert [element.value for element in harness.emitted] == [True, False, 100]
 
 
 class Punctuated(WatermarkGenerator):

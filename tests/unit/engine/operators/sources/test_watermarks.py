@@ -41,13 +41,13 @@ class Source:
         self.splits = SplitWatermarks(strategy, self.clock, self, watermarks=True)  # type: ignore[arg-type]
         for number in range(splits):
             self.splits.added(f"{number}")
-        self.watermark = NO_TIMESTAMP
+        self.watermark, self.is_idle = NO_TIMESTAMP, False
 
     def emit_watermark(self, timestamp_ms: int) -> None:
         self.watermark = timestamp_ms
 
     def emit_status(self, idle: bool) -> None:
-        pass
+        self.is_idle = idle
 
     def read(self, split: int, *records: int | None) -> None:
         batch = self.splits.stamp(f"{split}", RecordBatch.from_rows(list(records)))
@@ -101,6 +101,23 @@ def test_empty_and_inactive_splits_are_ignored_after_idle_timeout(each_record: b
         source.read(0, time_ms)
         source.wait()
     assert source.watermark == 1300, "only the first split is still active"
+
+
+@pytest.mark.parametrize("each_record", [False, True])
+def test_idle_source_becomes_active_for_a_split_of_one_batch(each_record: bool) -> None:
+    """Consumers ignore the watermarks of an idle source."""
+    source = Source(0, each_record=each_record, idle_ms=500)
+    for time_ms in (100, 200):
+        for _ in range(6):
+            source.wait()
+        assert source.is_idle
+        source.splits.stamp(f"file-{time_ms}", RecordBatch.from_rows([time_ms]))
+        assert not source.is_idle, "the batch may contain watermarks"
+        source.splits.finished(f"file-{time_ms}")
+        source.wait()
+        source.wait()
+        assert not source.is_idle
+        assert each_record or source.watermark == time_ms
 
 
 @pytest.mark.parametrize("each_record", [False, True])

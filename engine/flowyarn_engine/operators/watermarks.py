@@ -33,8 +33,8 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
             self.spec.strategy,
             context.clock,
             watermarks=not context.batch,
-            # Bursts are one tick apart, and records wait in their source meanwhile.
-            idle_ms_min=2 * context.task.buffer_timeout_ms,
+            # Bursts are one tick or flush period apart, and records wait upstream meanwhile.
+            idle_ms_min=2 * max(context.task.buffer_timeout_ms, context.task.input_period_ms),
         )
         self.takes_columns = self._time.fields_read is not None
         self.only_reads = self._time.only_reads_fields or reuses_objects(context)

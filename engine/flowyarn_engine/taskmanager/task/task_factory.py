@@ -11,6 +11,8 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from msgspec import structs
+
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.datastream.operator_specs import OperatorBlob
@@ -186,6 +188,8 @@ class TaskFactory:
         readers = list(map(ShuffleReader, deployment.shuffle_inputs))
         has_input = readers or deployment.gates
         gate = self.channels.input_gate(deployment, readers) if has_input else None
+        if gate is not None:
+            info = structs.replace(info, input_period_ms=gate.period_ms)
         outputs = [edges[output.edge] for output in deployment.partitions]
         outputs += [edges[output.edge] for output in deployment.shuffle_outputs]
         bindings: list[PartitionBinding] = [

@@ -493,6 +493,19 @@ def test_pause_between_bursts_is_not_idleness(source: OperatorSpec) -> None:
         assert pipeline.chains[-1].output_watermark()[1]
 
 
+def test_flush_period_of_a_wide_exchange_is_not_idleness(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flowyarn_engine.network.connect.flush_period_ms", lambda *_: 500)
+    strategy = WATERMARKS.with_idleness(Duration.of_millis(50))
+    options = {"pipeline.auto-watermark-interval": "50 ms"}
+    with running(READER, TimestampsAndWatermarksSpec(strategy=strategy), options=options) as job:
+        job.stream(1000)
+        for _ in range(40):
+            job.stream(50)
+            assert not job.chains[1].output_watermark()[1]
+        job.advance(3000)
+        assert job.chains[1].output_watermark()[1]
+
+
 @each_generator
 @pytest.mark.parametrize("step_ms", [-600_000, 600_000])
 def test_watermarks_continue_after_a_step_of_the_wall_clock(

@@ -84,11 +84,12 @@ class PrintOperator(Operator[PrintSpec]):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         prefix = self._prefix
+        # A full pipe blocks the write. Inside `user_code`, a cancellation could leak the permit.
+        current.leave_wakeup_queue()
         with self.context.user_code():  # a record's `__str__` may be user code
             text = prefix + f"\n{prefix}".join(self._to_strings(batch.rows())) + "\n"
             # Look up the stream for each batch, because the program may have redirected it.
             stream = sys.stderr if self.spec.to_error else sys.stdout
-            current.leave_wakeup_queue()  # a full pipe blocks the write
             stream.write(text)
             stream.flush()
 

@@ -96,7 +96,8 @@ class Chain:
         for descriptor, node in zip(vertex.operators, self._nodes, strict=True):
             if descriptor.parent >= 0:
                 self._nodes[descriptor.parent].output.connect(descriptor.parent_tag, node)
-        self._partitions = [partition for _, _, partition in partitions]
+        #: The node that feeds each partition.
+        self._partitions = {partition: self._nodes[index] for index, _, partition in partitions}
         #: The outputs that determine the vertex's output watermark metric. These are the outputs
         #: that feed an edge, or the last operator's output if the vertex has no output edges.
         self._last = [self._nodes[index].output for index, _, _ in partitions]
@@ -277,6 +278,13 @@ class Chain:
         for node in self._nodes:
             if node.operator is owner:
                 self.blame(node)
+
+    def call_partition(self, partition: ResultPartition, call: Callable[[], None]) -> None:
+        """Call a method of a partition, and attribute a failure to the operator that feeds it.
+
+        A partition can defer the key selector and the serialization until it flushes.
+        """
+        self._partitions[partition].guard(call)
 
     def clear_failure(self) -> str | None:
         """Reset `failed_operator` so that the task can continue; return its previous value."""

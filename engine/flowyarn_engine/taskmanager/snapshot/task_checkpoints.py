@@ -169,8 +169,7 @@ class TaskCheckpoints:
                     operator_states = chain.snapshot(request)
         except SerializationError as raised:
             error = raised
-        for partition in task.partitions:
-            partition.broadcast(barrier)
+        task.broadcast(barrier)
         self._pass(barrier.checkpoint_id)
         self._snapshot_end_ms = self._clock.monotonic_ms()
         if error is not None:

@@ -33,6 +33,7 @@ from flowyarn_engine.network.batch_buffer import ROWS_FULL
 from flowyarn_engine.network.elements import (
     Barrier,
     Batch,
+    ControlElement,
     Element,
     EndOfData,
     EndOfInput,
@@ -612,8 +613,7 @@ class Task:
         The downstream tasks were restarted too, so they have not received this signal yet.
         """
         self._valve.restore(MAX_WATERMARK)
-        for partition in self.partitions:
-            partition.broadcast(Watermark(MAX_WATERMARK))
+        self.broadcast(Watermark(MAX_WATERMARK))
         return self._close() if self.barriers is None else self._end_data()
 
     def _end_data(self) -> Outcome:
@@ -622,8 +622,7 @@ class Task:
         The task keeps running so that every later checkpoint still includes all tasks.
         """
         assert self.barriers is not None, "without checkpoints, a task closes immediately"
-        for partition in self.partitions:
-            partition.broadcast(EndOfData())
+        self.broadcast(EndOfData())
         self.data_ended = True
         self._finishing = False
         self._next_action = self._poll_barriers if self._barrier is None else self._take_snapshot
@@ -652,8 +651,8 @@ class Task:
 
     def _close(self) -> Outcome:
         self.chain.close()
+        self.broadcast(EndOfInput())
         for partition in self.partitions:
-            partition.broadcast(EndOfInput())
             partition.close(discard=False)
         if self.gate is not None:
             self.gate.close()
@@ -731,10 +730,15 @@ class Task:
         action()
         self.gate.took(0, started.elapsed_s())
 
+    def broadcast(self, element: ControlElement) -> None:
+        """Send a control element to all outputs, after their buffered records."""
+        for partition in self.partitions:
+            self.chain.call_partition(partition, partial(partition.broadcast, element))
+
     def pass_on_partitions(self) -> None:
         """Flush the partitions that are waiting for the task to become idle."""
         for partition in self.partitions:
-            partition.pass_on()
+            self.chain.call_partition(partition, partition.pass_on)
 
     def _burst_wait_ms(self, now_ms: float, flushes_chain: bool) -> float:
         """Return the time for which more input of the current burst is expected."""
@@ -749,7 +753,7 @@ class Task:
         for partition in self.partitions:
             due = partition.next_flush_ms()
             if due is not None and due <= until_ms:
-                partition.flush()
+                self.chain.call_partition(partition, partition.flush)
 
     def next_flush_ms(self) -> float | None:
         """Return the monotonic time of the next due flush, or None if no flush is scheduled."""

@@ -254,6 +254,17 @@ def test_processing_of_sorted_input_is_spread_over_several_time_slices(memory: s
     assert flat(partition.out) == [*expected, Watermark(MAX_WATERMARK), EndOfInput()]
 
 
+@pytest.mark.parametrize("method", ["flush", "pass_on", "broadcast"])
+def test_deferred_key_selector_error_names_the_producing_operator(method: str) -> None:
+    task, partition = make_task(MapSpec(function=lambda n: n), Gate(0))
+    vars(partition).update({method: lambda *_: 1 // 0, "next_flush_ms": lambda: 0.0})
+    with pytest.raises(ZeroDivisionError):
+        task.flush_due(FOR_EVER)
+        task.pass_on_partitions()
+        task.broadcast(Barrier(1, 0))
+    assert task.chain.failed_operator == "Map"
+
+
 def test_user_code_error_propagates_and_names_operator() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: 1 // n), gate)

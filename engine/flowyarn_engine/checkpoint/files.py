@@ -100,7 +100,7 @@ class LocalFiles:
     """
 
     def __init__(self, *, durable: bool = True) -> None:
-        self._durable = durable
+        self.is_durable = durable
 
     def make_directory(self, path: str) -> None:
         """Create a directory. The path must not exist."""
@@ -179,7 +179,7 @@ class LocalFiles:
     def open_new(self, path: str) -> BinaryIO:
         """Open a new file for writing. The path must not exist."""
         with writing(path):
-            if self._durable:
+            if self.is_durable:
                 return _SyncedFile(local_path(path))
             return open(local_path(path), "xb", opener=_open_like_parent)
 
@@ -257,7 +257,7 @@ def copy_files(
         paths: Pairs of source and target path, which are copied roughly in this order. The
             target paths must not exist.
         stopped: A callable that returns true to skip the remaining files.
-        checksums: Receives the CRC-32 of each file that is not linked, under both of its paths.
+        checksums: Receives the CRC-32 of each file, under both of its paths.
         transfers_max: The number of files whose data is transferred concurrently. A file that is
             being closed does not count.
     """
@@ -299,12 +299,25 @@ def copy_files(
             if checksums is not None:
                 checksums.update(dict.fromkeys(pair, checksum))
 
-    unlinked = [
-        (path, new) for path, new in paths if not (stopped() or _link(source, path, target, new))
-    ]
+    unlinked = []
+    for path, new in paths:
+        if stopped():
+            break
+        if not _link(source, path, target, new):
+            unlinked.append((path, new))
+        elif checksums is not None:
+            checksums[path] = checksums[new] = crc32_of(source.chunks(path))
     with ThreadPoolExecutor(COPIES_MAX, "flowyarn-copy") as threads:
         for _ in threads.map(copy, unlinked):
             pass  # iterating re-raises the exception of a failed copy
+
+
+def crc32_of(chunks: Iterable[bytes]) -> int:
+    """Return the CRC-32 of the concatenated chunks."""
+    checksum = 0
+    for chunk in chunks:
+        checksum = zlib_ng.crc32(chunk, checksum)
+    return checksum
 
 
 def write_all(file: BinaryIO, data: bytes) -> None:
@@ -316,32 +329,18 @@ def write_all(file: BinaryIO, data: bytes) -> None:
 
 def _link(source: Files, path: str, target: Files, copy: str) -> bool:
     """Try to create a hard link, and return whether that succeeded."""
-    if not _can_link(source, path, target, copy):
+    if not (isinstance(source, LocalFiles) and isinstance(target, LocalFiles)):
         return False
     try:
+        # A link shares its permissions with the original, which may belong to a user's savepoint.
+        # They must not be changed. Working files are in a private directory, so any will do.
+        mode = stat.S_IMODE(os.stat(local_path(path)).st_mode)
+        if target.is_durable and mode != _parent_mode(local_path(copy)) & 0o644:
+            return False
         os.link(local_path(path), local_path(copy))
     except OSError:  # hard links cannot cross devices, and some file systems do not support them
         return False
-    # Reset the permissions, which RocksDB derived from the umask.
-    with suppress(PermissionError):
-        os.chmod(local_path(copy), _parent_mode(local_path(copy)) & 0o644)
     return True
-
-
-def _can_link(source: Files, path: str, target: Files, copy: str) -> bool:
-    """Return whether a file can be hard-linked instead of copied.
-
-    Both paths must be local. A hard link shares its permissions with the original, so the
-    permissions of the two directories must be compatible.
-    """
-    if not (isinstance(source, LocalFiles) and isinstance(target, LocalFiles)):
-        return False
-    with writing(copy):
-        is_private = _parent_mode(local_path(copy)) == PRIVATE
-    with reading(path):
-        # Do not link a file that other users can access into a private directory. Making the link
-        # private would also lock those users out of the original.
-        return not is_private or not _parent_mode(local_path(path)) & 0o077
 
 
 def files_of(path: str, *, durable: bool = True) -> Files:

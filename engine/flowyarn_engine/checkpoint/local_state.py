@@ -27,12 +27,14 @@ import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from zlib_ng import zlib_ng
 
 from flowyarn.io.filesystems import is_local, local_path
+from flowyarn_engine.checkpoint.files import crc32_of
 from flowyarn_engine.checkpoint.store import CHECKPOINT
 from flowyarn_engine.state.corruption import CorruptFileError
 
@@ -215,11 +217,8 @@ def _device(path: str) -> int:
 
 
 def _crc32(path: Path) -> int:
-    checksum = 0
     with open(path, "rb") as file:
-        while data := file.read(_READ_BYTES):
-            checksum = zlib_ng.crc32(data, checksum)
-    return checksum
+        return crc32_of(iter(partial(file.read, _READ_BYTES), b""))
 
 
 def _stamp(copy: Path) -> str:

@@ -78,7 +78,14 @@ class SubtaskMetadata(_message.Message):
     def __init__(self, ended: bool = ..., watermark: _Optional[int] = ..., sections: _Optional[_Iterable[_Union[StateSection, _Mapping]]] = ..., committables: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class StateSection(_message.Message):
-    __slots__ = ("name", "distribution", "namespace", "first_key_group", "last_key_group", "entries", "file", "offset", "length", "inline", "content", "by_namespace", "with_ttl", "classes", "shared", "type", "key_type", "files", "file_bytes")
+    __slots__ = ("name", "distribution", "namespace", "first_key_group", "last_key_group", "entries", "file", "offset", "length", "inline", "content", "by_namespace", "with_ttl", "classes", "shared", "type", "key_type", "files", "file_bytes", "checksums")
+    class ChecksumsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     DISTRIBUTION_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
@@ -98,6 +105,7 @@ class StateSection(_message.Message):
     KEY_TYPE_FIELD_NUMBER: _ClassVar[int]
     FILES_FIELD_NUMBER: _ClassVar[int]
     FILE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUMS_FIELD_NUMBER: _ClassVar[int]
     name: str
     distribution: Distribution
     namespace: int
@@ -117,4 +125,5 @@ class StateSection(_message.Message):
     key_type: str
     files: _containers.RepeatedScalarFieldContainer[str]
     file_bytes: int
-    def __init__(self, name: _Optional[str] = ..., distribution: _Optional[_Union[Distribution, str]] = ..., namespace: _Optional[int] = ..., first_key_group: _Optional[int] = ..., last_key_group: _Optional[int] = ..., entries: _Optional[int] = ..., file: _Optional[str] = ..., offset: _Optional[int] = ..., length: _Optional[int] = ..., inline: _Optional[bytes] = ..., content: _Optional[str] = ..., by_namespace: bool = ..., with_ttl: bool = ..., classes: _Optional[_Iterable[str]] = ..., shared: _Optional[_Iterable[str]] = ..., type: _Optional[str] = ..., key_type: _Optional[str] = ..., files: _Optional[_Iterable[str]] = ..., file_bytes: _Optional[int] = ...) -> None: ...
+    checksums: _containers.ScalarMap[str, int]
+    def __init__(self, name: _Optional[str] = ..., distribution: _Optional[_Union[Distribution, str]] = ..., namespace: _Optional[int] = ..., first_key_group: _Optional[int] = ..., last_key_group: _Optional[int] = ..., entries: _Optional[int] = ..., file: _Optional[str] = ..., offset: _Optional[int] = ..., length: _Optional[int] = ..., inline: _Optional[bytes] = ..., content: _Optional[str] = ..., by_namespace: bool = ..., with_ttl: bool = ..., classes: _Optional[_Iterable[str]] = ..., shared: _Optional[_Iterable[str]] = ..., type: _Optional[str] = ..., key_type: _Optional[str] = ..., files: _Optional[_Iterable[str]] = ..., file_bytes: _Optional[int] = ..., checksums: _Optional[_Mapping[str, int]] = ...) -> None: ...

@@ -58,6 +58,9 @@ class RestoredFiles:
         shared = shared_directory_of(restore.directory)
         self._paths = {name_of(file): join(shared, file) for file in section.shared}
         self._paths |= {name_of(file): join(restore.directory, file) for file in section.files}
+        self._checksums = {
+            join(restore.directory, file): checksum for file, checksum in section.checksums.items()
+        }
 
     @property
     def names(self) -> Collection[str]:
@@ -68,20 +71,21 @@ class RestoredFiles:
         """Link the local copies to their paths, and download the other files.
 
         Raises:
-            FlowyarnError: If a file cannot be read or written.
+            FlowyarnError: If a file cannot be read or written, or is damaged.
         """
         directory, copies = self._restore.directory, self._local_state.find(paths)
         links = [(copies[name], paths[name]) for name in copies]
         working_files = LocalFiles(durable=False)
         copy_files(working_files, working_files, links)
         downloads = [(self._paths[name], paths[name]) for name in paths if name not in copies]
-        checksums = self._local_state.new_checksums()
+        checksums = {} if self._checksums else self._local_state.new_checksums()
         if downloads:  # importing the HDFS client takes longer than a local recovery
             try:
                 copy_files(files_of(directory), working_files, downloads, checksums=checksums)
             except FlowyarnError:
                 check_files(directory, (path for path, _ in downloads))
                 raise
+        self._verify(checksums or {})
         self._local_state.add(self._restore.checkpoint_id, paths, checksums)
         logger.info(
             "Restored %d of %d RocksDB files: %d from local copies, %d from %s",
@@ -91,3 +95,13 @@ class RestoredFiles:
             len(downloads),
             directory,
         )
+
+    def _verify(self, checksums: Mapping[str, int]) -> None:
+        """Compare downloads with a savepoint's checksums. RocksDB checks only what it reads."""
+        for path in self._checksums.keys() & checksums.keys():
+            if checksums[path] != self._checksums[path]:
+                raise StateError(
+                    f"the savepoint file {path} is damaged",
+                    detail="its checksum is wrong",
+                    hint="if the savepoint is a copy, copy it again; otherwise, use another one",
+                )

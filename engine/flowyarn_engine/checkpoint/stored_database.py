@@ -114,7 +114,7 @@ class StoredDatabase:
         if not is_local(self._directory):
             copy_files(files_of(self._directory), LocalFiles(durable=False), sources)
             return
-        # `copy_files` would change the permissions of the snapshot's files through hard links.
+        # Unlike the hard links of `copy_files`, symbolic links can cross file systems.
         for source, path in sources:
             os.symlink(local_path(source), path)
 

@@ -227,6 +227,13 @@ def test_native_savepoint_is_relocatable_and_needs_rocksdb(
     with pytest.raises(FlowyarnError, match="native savepoint, which the hashmap state backend"):
         rejected = job.start(cluster.environment(2), **options, **{"state.backend.type": "hashmap"})
         rejected.get_job_execution_result().result(DEADLINE_S)
+    damaged = shutil.copytree(savepoint, tmp_path / "damaged")
+    for file in damaged.glob("*.sst"):
+        data = file.read_bytes()
+        file.write_bytes(bytes([data[0] ^ 1]) + data[1:])
+    with pytest.raises(FlowyarnError, match=f"the savepoint file {damaged}/.*sst is damaged"):
+        rejected = job.start(cluster.environment(2), **dict.fromkeys(options, str(damaged)))
+        rejected.get_job_execution_result().result(DEADLINE_S)
     job.go.touch()
     job.start(cluster.environment(3), **options).get_job_execution_result().result(DEADLINE_S)
     job.check()

@@ -27,12 +27,13 @@ class SharedUpload:
         new: Maps the local name of each file that must be uploaded to its destination name.
         wake: Called on the upload thread when the upload ends.
         local_state: Verifies the uploaded files, and receives all files after a successful upload.
-        checkpoint_id: The checkpoint to which the local copies belong, or None to add no copies.
+        checkpoint_id: The checkpoint to which the local copies belong, or None for a savepoint.
 
     Attributes:
         ended: Whether the upload has finished. `error` is set if it failed.
         state_bytes: The total size of all files. Valid after the upload ends.
         reused_bytes: The total size of the files that were already stored.
+        checksums: For a savepoint, the CRC-32 of each file by its destination name.
     """
 
     def __init__(
@@ -48,6 +49,7 @@ class SharedUpload:
         self.error: Exception | None = None
         self.state_bytes = 0
         self.reused_bytes = 0
+        self.checksums: dict[str, int] = {}
         self._directory = directory
         self._new = new
         self._wake = wake
@@ -80,7 +82,7 @@ class SharedUpload:
             self.reused_bytes = sum(sizes[name] for name in sizes.keys() - self._new.keys())
             # A large file that started last would be copied alone, by a single thread.
             paths.sort(key=lambda pair: os.path.getsize(pair[0]), reverse=True)
-            checksums = self._local_state.new_checksums()
+            checksums = {} if self._checkpoint_id is None else self._local_state.new_checksums()
             with filesystems.writing(self._directory):
                 target = files_of(self._directory)
                 copy_files(
@@ -89,6 +91,10 @@ class SharedUpload:
             self._local_state.verify(files.paths, checksums or {})
             if self._checkpoint_id is not None:
                 self._local_state.add(self._checkpoint_id, files.paths, checksums)
+            elif checksums and not self._dropped:
+                self.checksums = {
+                    stored: checksums[files.paths[name]] for name, stored in self._new.items()
+                }
         except Exception as error:  # a storage library may raise any exception
             self.error = error
         if self._dropped or self.error is not None:

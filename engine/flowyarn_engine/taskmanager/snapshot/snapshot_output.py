@@ -187,6 +187,7 @@ class SnapshotOutput:
                 names, upload = database
                 (message.files if self._destination.is_savepoint else message.shared).extend(names)
                 message.file_bytes = upload.state_bytes
+                message.checksums.update(upload.checksums)
             if self._file is None:
                 message.inline = bytes(inline_data[section.offset :][: section.length])
             else:

@@ -111,3 +111,22 @@ def test_copy_that_is_stopped_after_a_failed_attempt_is_not_repeated(tmp_path: P
     copy_files(LocalFiles(), Storage(), paths, lambda: "remove" in steps, checksums)
     assert steps == ["create", "remove"]
     assert not checksums
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+@pytest.mark.parametrize("mode", [0o444, 0o600, 0o644])
+@pytest.mark.parametrize("directory_mode", [0o700, 0o755])
+def test_link_never_changes_the_permissions_of_the_original(
+    tmp_path: Path, directory_mode: int, mode: int, is_durable: bool
+) -> None:
+    original, copy, checksums = tmp_path / "a.sst", tmp_path / "copies/a.sst", dict[str, int]()
+    original.write_bytes(b"rows")
+    original.chmod(mode)
+    copy.parent.mkdir()
+    copy.parent.chmod(directory_mode)
+    paths = [(str(original), str(copy))]
+    copy_files(LocalFiles(), LocalFiles(durable=is_durable), paths, checksums=checksums)
+    assert original.stat().st_mode & 0o777 == mode
+    assert not is_durable or copy.stat().st_mode & 0o777 == directory_mode & 0o644
+    assert copy.samefile(original) == (not is_durable or mode == directory_mode & 0o644)
+    assert checksums[str(copy)] == zlib.crc32(b"rows")

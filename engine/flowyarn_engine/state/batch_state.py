@@ -31,7 +31,7 @@ from flowyarn_engine.state.ttl import TimeToLive
 from flowyarn_engine.state.types import SHAPE_SEPARATOR
 
 _FIRST: Final = itemgetter(0)
-#: The number of keys with collections that each write checks for expiry.
+#: The number of keys with collections that each write or cleanup step checks for expiry.
 _CHECKED_MIN: Final = 16
 
 #: The limits of a `MapChunk`. A single larger row is a chunk of its own.
@@ -262,6 +262,9 @@ class OwningValues(Values):
         self._entries = entries
         #: The keys with collections that have not yet been checked for expiry in this round.
         self._unchecked: list[Any] = []
+        #: The same for the rounds of `clean_up`, and the time at which the next round starts.
+        self._due: list[Any] = []
+        self._round_ms = -inf
 
     def put(self, keys: Sequence[Any], values: Sequence[Any]) -> None:
         super().put(keys, values)
@@ -273,15 +276,35 @@ class OwningValues(Values):
             self._unchecked = self._unchecked or list(owners)
             checked = self._unchecked[-len(owned) - _CHECKED_MIN :]
             del self._unchecked[-len(checked) :]
-            for key, value in zip(checked, self.get(checked), strict=True):
-                if value is None:
-                    self._table.delete(key)  # a longer TTL must not revive the handles
-                    owned[key] = None
+            self._drop_expired(checked)
         for key, value in owned.items():
-            used = {number for _, number in addresses_in(value)}
-            for number in owners.get(key, ()):
-                if number not in used:
-                    self._entries.drop((key, number))
+            self._drop_unused(key, value)
+
+    def clean_up(self) -> bool:
+        """Check a few keys for expiry, and return whether more are due.
+
+        Each key with collections is checked once per TTL, even if nothing is written.
+        """
+        if (ttl := self._table.ttl) is None:
+            return False
+        if not self._due and (now_ms := ttl.now_ms()) >= self._round_ms:
+            self._due, self._round_ms = list(self._entries.owners), now_ms + ttl.ttl_ms
+        if checked := self._due[-_CHECKED_MIN:]:
+            del self._due[-_CHECKED_MIN:]
+            self._drop_expired(checked)
+        return bool(self._due)
+
+    def _drop_expired(self, keys: list[Any]) -> None:
+        for key, value in zip(keys, self.get(keys), strict=True):
+            if value is None:
+                self._table.delete(key)  # a longer TTL must not revive the handles
+                self._drop_unused(key, None)
+
+    def _drop_unused(self, key: Any, value: Any) -> None:
+        used = {number for _, number in addresses_in(value)}
+        for number in self._entries.owners.get(key, ()):
+            if number not in used:
+                self._entries.drop((key, number))
 
 
 class BatchState:
@@ -294,6 +317,7 @@ class BatchState:
     def __init__(self, backend: KeyedStateBackend, clock: Clock, version: int) -> None:
         self._backend = backend
         self._clock = clock
+        self._owning_values: OwningValues | None = None
         self._type = self._window_type = json.dumps(f"packed rows, version {version}")
         for table in backend.tables().values():
             if (saved := table.type.partition(SHAPE_SEPARATOR)[0]) != self._type:
@@ -335,7 +359,12 @@ class BatchState:
 
     def owning_values(self, name: str, ttl_ms: int = 0) -> Values:
         """Return the value state called `name`, which has the handles of all collections."""
-        return OwningValues(self._table(name, "value", ttl_ms), self.entries)
+        self._owning_values = OwningValues(self._table(name, "value", ttl_ms), self.entries)
+        return self._owning_values
+
+    def clean_up(self) -> bool:
+        """Delete some collections of expired keys, and return whether more work is ready."""
+        return self._owning_values is not None and self._owning_values.clean_up()
 
     def maps(self, name: str, ttl_ms: int = 0) -> Maps:
         """Return the map state called `name`."""

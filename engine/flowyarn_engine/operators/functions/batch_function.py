@@ -60,6 +60,7 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
         super().__init__(spec, spec.latency_ms)
         self._function: BatchFunction = spec.function
         self._called = CalledFunctions()
+        self._state: BatchState | None = None
         self._buffers: dict[int, list[Arrival]] = {}
         #: The input and the length of each buffered batch, in arrival order.
         self._order: list[tuple[int, int]] = []
@@ -96,13 +97,17 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
             self._watermark = context.task.restored_watermark
         backend, function = self.keyed_backend(), self._function
         old = RowState(backend, function.row_states, self._watermark, context.clock.now_ms())
-        state = BatchState(backend, context.clock, VERSION)
+        state = self._state = BatchState(backend, context.clock, VERSION)
         function.start(state, StreamingRuntimeContext(context, None))
         function.convert(old)
         old.drop()
         self._schedule()
         if self._function.signature.names:
             state.describe(self._function.shape)
+
+    def maintain_state(self, is_between_batches: bool) -> bool:
+        has_more = is_between_batches and self._state is not None and self._state.clean_up()
+        return super().maintain_state(is_between_batches) or has_more
 
     def close(self) -> None:
         """Close the user functions and the state backend."""

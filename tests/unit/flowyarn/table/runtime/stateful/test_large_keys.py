@@ -229,6 +229,22 @@ def test_entries_of_an_expired_key_are_deleted(
             assert bool(stored_entries(harness)) == is_alive
 
 
+@BACKENDS
+@pytest.mark.parametrize("name", ["count distinct", "top ten"])
+def test_entries_of_an_expired_key_are_deleted_without_input(
+    name: str, backend: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shrink_collections(monkeypatch, inline=16, page=8)
+    function, steps = CASES[name](100, ttl_ms=1_000)
+    with harness_of(function, backend, tmp_path) as harness:
+        feed(harness, steps)
+        for idle_ms, is_alive in ((999, True), (1_000, False)):
+            harness.advance_time(idle_ms)
+            while harness.chain.maintain_state():
+                pass
+            assert bool(stored_entries(harness)) == is_alive
+
+
 @pytest.mark.parametrize("numbered", [False, True])
 def test_top_counts_need_only_the_leading_rows(numbered: bool, tmp_path: Path) -> None:
     random, counts = Random(1), Counter[int]()

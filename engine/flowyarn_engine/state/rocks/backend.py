@@ -171,8 +171,9 @@ class RocksDBStateBackend(KeyedStateBackend):
             for table in self._tables.values()
             if table.ttl is not None
         }
+        needs_compaction = self._store.has_deleted_ranges or self._store.is_compacting
         manifest, files = self._store.freeze()
-        database = Database(manifest, tables, timers, expired_ms)
+        database = Database(manifest, tables, timers, expired_ms, needs_compaction=needs_compaction)
         return database_piece(database, files, self._store.rows_estimated, self._key_groups)
 
     def restore(self, piece: Piece) -> None:
@@ -198,7 +199,13 @@ class RocksDBStateBackend(KeyedStateBackend):
         else:
             ranges = needed_ranges(piece, database, groups)
             self._store.restore_from(database.manifest, piece.files, ranges)
+            self._store.has_deleted_ranges |= database.needs_compaction
             self._adopt(database)
+
+    def _differs_in_ttl(self, database: Database) -> bool:
+        """Return whether a state has timestamps only here or only in another database."""
+        states = (state for _, _, state in database.tables if state.table in self._tables)
+        return any(state.with_ttl != self._tables[state.table].with_ttl for state in states)
 
     def _adopt(self, database: Database) -> None:
         """Create the state tables and timer queues of the database that the store has restored."""

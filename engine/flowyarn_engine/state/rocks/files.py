@@ -47,6 +47,7 @@ class Database:
         format: The format version of the rows.
         has_dropped_rows: Whether the files contain rows of states that are no longer listed,
             because `SavepointWriter` has replaced them.
+        needs_compaction: Whether the files contain deleted ranges, or a compaction was unfinished.
     """
 
     manifest: dict[str, bytes]
@@ -55,6 +56,7 @@ class Database:
     expired_ms: dict[int, int] = field(default_factory=dict)
     format: int = FORMAT_VERSION
     has_dropped_rows: bool = False
+    needs_compaction: bool = False
 
     @property
     def groups_timers(self) -> bool:

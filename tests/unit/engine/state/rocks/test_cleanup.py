@@ -87,6 +87,20 @@ def test_few_deletions_wait_for_the_periodic_compaction(filled: Filled) -> None:
     assert filled.file_bytes() < sum(before.values())
 
 
+def test_restart_after_rescaling_does_not_cancel_the_compaction(
+    filled: Filled, tmp_path: Path
+) -> None:
+    for _ in ("rescaling", "restart"):
+        previous = filled.backend
+        filled.backend = RocksDBStateBackend(128, filled.clock, {}, str(tmp_path), range(32))
+        for piece in previous.snapshot(as_files=True):
+            filled.backend.restore(piece)
+        previous.close()
+    assert filled.file_bytes() > KEYS * VALUE_BYTES
+    filled.idle(cleanup.ROUND_MS)
+    assert filled.file_bytes() < 0.4 * KEYS * VALUE_BYTES
+
+
 def test_unchanged_database_is_not_compacted_again(filled: Filled) -> None:
     filled.clear(KEYS // 2)
     filled.idle(cleanup.ROUND_MS)

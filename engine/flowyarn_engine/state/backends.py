@@ -368,7 +368,7 @@ class KeyedStateBackend(ABC):
                 state.name, state.content, state.by_namespace, state.with_ttl
             )
             table.type = state.type
-        for keys, values in pickling.loads_all(piece.data):
+        for keys, values in self._in_layout_of(table, piece):
             entries = dict(
                 zip(normalize_restored_keys(keys, state.by_namespace), values, strict=True)
             )
@@ -383,6 +383,23 @@ class KeyedStateBackend(ABC):
                 for key in entries.keys() & collections.keys():
                     add(collections[key], entries.pop(key))
             table.put_all(entries)
+
+    def _in_layout_of(self, table: StateTable, piece: Piece) -> Iterator[tuple[Any, Any]]:
+        """Yield the keys and values of a piece, with timestamps if the table or the piece has them.
+
+        After TTL was enabled or disabled, a subtask converts a table when a function first requests
+        the state. The subtasks of one snapshot can therefore differ.
+        """
+        parts = pickling.loads_all(piece.data)
+        if table.with_ttl == piece.state.with_ttl:
+            return parts
+        from flowyarn_engine.state.ttl import change_layout, with_timestamps
+
+        now_ms = self._clock.now_ms()
+        if table.with_ttl:
+            return ((keys, with_timestamps(table.kind, values, now_ms)) for keys, values in parts)
+        change_layout(table, True, now_ms)
+        return parts
 
     def _is_own(self, key: Any) -> bool:
         """Return whether a key belongs to this subtask's key groups."""

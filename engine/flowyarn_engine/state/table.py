@@ -55,6 +55,15 @@ def map_chunks(items: Iterator[tuple[Any, Any]], size: int) -> Iterator[dict[Any
         yield chunk
 
 
+def converted(kind: str, entry: Any, convert: Callable[[Any], Any]) -> Any:
+    """Return a key's state with `convert` applied to its value, list elements or map values."""
+    if kind == "list":
+        return list(map(convert, entry))
+    if kind == "map":
+        return {map_key: convert(value) for map_key, value in entry.items()}
+    return convert(entry)
+
+
 class StateTable(ABC):
     """The per-key storage of one keyed state, as a mapping from keys to values.
 
@@ -335,12 +344,7 @@ class MemoryTable(StateTable):
 
     def convert_values(self, convert: Callable[[Any], Any]) -> None:
         for key, entry in self.items():
-            if self.kind == "list":
-                self.put(key, list(map(convert, entry)))
-            elif self.kind == "map":
-                self.put(key, {map_key: convert(value) for map_key, value in entry.items()})
-            else:
-                self.put(key, convert(entry))
+            self.put(key, converted(self.kind, entry, convert))
 
     def snapshot(self, now_ms: int) -> Iterator[Part]:
         """Take a snapshot of the entries that have not expired at `now_ms`.

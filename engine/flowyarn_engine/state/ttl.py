@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.datastream.state import StateDescriptor, StateTtlConfig
 from flowyarn.system.clock import Clock
+from flowyarn_engine.state.table import converted
 
 if TYPE_CHECKING:
     from flowyarn_engine.state.table import MemoryTable, StateTable
@@ -156,3 +157,8 @@ def change_layout(table: StateTable, with_ttl: bool, now_ms: int) -> None:
     """Add or remove the timestamps of restored entries after TTL was enabled or disabled."""
     table.convert_values((lambda value: (value, now_ms)) if with_ttl else itemgetter(0))
     table.with_ttl = with_ttl
+
+
+def with_timestamps(kind: str, entries: list[Any], now_ms: int) -> list[Any]:
+    """Add a timestamp to each value of entries that were stored without TTL."""
+    return [converted(kind, entry, lambda value: (value, now_ms)) for entry in entries]

@@ -190,7 +190,7 @@ class RocksDBStateBackend(KeyedStateBackend):
         if not groups:
             return
         database = database_of(piece)
-        if not database.groups_timers:
+        if not database.groups_timers or self._differs_in_ttl(database):
             for entries in entries_in(piece, groups, str(self._store.directory)):
                 super().restore(entries)
         elif self._live or any(self._queues.values()):

@@ -10,8 +10,13 @@ from typing import Any
 
 import pytest
 
-from flowyarn.common.typeinfo import Types
-from flowyarn.datastream.state import ListStateDescriptor, MapStateDescriptor
+from flowyarn.common import Time, Types
+from flowyarn.datastream.state import (
+    ListStateDescriptor,
+    MapStateDescriptor,
+    StateTtlConfig,
+    ValueStateDescriptor,
+)
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.keys.groups import key_group, key_group_range, subtask_for_key_group
 from flowyarn_engine.state.backends import KeyedStateBackend
@@ -184,3 +189,47 @@ def test_repeated_rescaling_keeps_exactly_the_live_state(tmp_path: Path, seed: i
             for _ in range(rng.choice([0, 3, 8])):
                 job.change()
             job.check()
+
+
+def states_of(backend: KeyedStateBackend, has_ttl: bool) -> list[Any]:
+    descriptors = [
+        ValueStateDescriptor("value", Types.LONG()),
+        ListStateDescriptor("list", Types.LONG()),
+        MapStateDescriptor("map", Types.LONG(), Types.LONG()),
+    ]
+    for descriptor in descriptors if has_ttl else ():
+        descriptor.enable_time_to_live(StateTtlConfig.new_builder(Time.hours(1)).build())
+    return list(map(backend.get_state, descriptors))
+
+
+@pytest.mark.parametrize("has_ttl", [False, True])
+@pytest.mark.parametrize("first_has_ttl", [False, True])
+@pytest.mark.parametrize("snapshot", ["hashmap", "entries", "files"])
+def test_subtasks_with_and_without_ttl_are_merged(
+    snapshot: str, first_has_ttl: bool, has_ttl: bool, tmp_path: Path
+) -> None:
+    """After TTL was switched, only the subtasks that requested the state have converted it."""
+    with ExitStack() as stack:
+
+        def create(groups: range) -> KeyedStateBackend:
+            if snapshot == "hashmap":
+                return HashMapStateBackend(GROUPS, ManualClock(), groups)
+            backend = RocksDBStateBackend(GROUPS, ManualClock(), {}, str(tmp_path), groups)
+            stack.callback(backend.close)
+            return backend
+
+        merged = create(range(GROUPS))
+        for index in range(3):
+            subtask = create(groups := key_group_range(index, GROUPS, 3))
+            value, elements, entries = states_of(subtask, first_has_ttl != (index == 1))
+            for subtask.key in [key for key in range(KEYS) if key_group(key, GROUPS) in groups]:
+                value.update(subtask.key)
+                elements.add_all([subtask.key, 1])
+                entries.put(2, subtask.key)
+            for piece in subtask.snapshot(as_files=snapshot == "files"):
+                merged.restore(piece)
+        value, elements, entries = states_of(merged, has_ttl)
+        for merged.key in range(KEYS):
+            assert value.value() == merged.key
+            assert list(elements.get()) == [merged.key, 1]
+            assert dict(entries.items()) == {2: merged.key}

@@ -145,6 +145,11 @@ class DataPlane:
         """Create a subtask's input gate, request its channels, and start the `stored` channels."""
         return self.join(self._producers.channels(deployment), stored)
 
+    def input_period_ms(self, deployment: pb.TaskDeployment) -> int:
+        """Return the longest flush period that the subtask's producers can have, or 0 for none."""
+        # A producer has at most one channel per consumer.
+        return self._period_ms(deployment.vertex.parallelism, _DEFAULT_TIMEOUT_MS)
+
     def join(
         self, inputs: Sequence[InputChannel], stored: Sequence[StoredChannel] = ()
     ) -> ChannelInputGate:

@@ -123,7 +123,7 @@ class TaskInfo(Struct, frozen=True):
         restored_watermark: The watermark at that checkpoint in ms, or None if unknown. The task
             re-emits it after `open`.
         buffer_timeout_ms: The latency budget for pacing (see `pacing.py`). 0 disables pacing.
-        input_period_ms: The flush period of the task's producers, or 0 if they have none.
+        input_period_ms: The longest flush period that the task's producers can have, or 0.
         checkpoint_directory: The job's checkpoint directory, or "" if tasks cannot access it.
         is_staged: Whether the task belongs to a batch job that runs in stages.
         stored_inputs: The inputs of the head operator that are read only from shuffle files.

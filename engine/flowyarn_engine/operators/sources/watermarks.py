@@ -88,7 +88,8 @@ class SplitWatermarks:
         self.added(split_id)
         split = self._splits[split_id]
         split.idle = False
-        # `emit` would be too late for the watermarks in the batch, and if the split ends with it.
+        # Become active before the batch, which may contain watermarks. `emit` runs after the batch,
+        # and does not update the status if the last split has finished.
         self._set_idle(False)
         batch = split.assign(batch)
         if batch.watermarks and (len(self._splits) > 1 or self._enumerator_driven):

@@ -59,6 +59,10 @@ class Channels(Protocol):
         """Return the gate that combines the subtask's input channels and the `stored` channels."""
         ...
 
+    def input_period_ms(self, deployment: pb.TaskDeployment) -> int:
+        """Return the longest flush period that the subtask's producers can have, or 0 for none."""
+        ...
+
     def result_partitions(
         self,
         deployment: pb.TaskDeployment,
@@ -188,8 +192,8 @@ class TaskFactory:
         readers = list(map(ShuffleReader, deployment.shuffle_inputs))
         has_input = readers or deployment.gates
         gate = self.channels.input_gate(deployment, readers) if has_input else None
-        if gate is not None:
-            info = structs.replace(info, input_period_ms=gate.period_ms)
+        if deployment.gates:
+            info = structs.replace(info, input_period_ms=self.channels.input_period_ms(deployment))
         outputs = [edges[output.edge] for output in deployment.partitions]
         outputs += [edges[output.edge] for output in deployment.shuffle_outputs]
         bindings: list[PartitionBinding] = [

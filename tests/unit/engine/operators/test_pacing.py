@@ -493,6 +493,13 @@ def test_pause_between_bursts_is_not_idleness(source: OperatorSpec) -> None:
         assert pipeline.chains[-1].output_watermark()[1]
 
 
+def test_input_period_depends_on_the_number_of_consumers() -> None:
+    deployment = pb.TaskDeployment(vertex=jg.JobVertex(parallelism=256))
+    deployment.gates.add(producer_parallelism=1)
+    with running(READER) as pipeline:
+        assert pipeline.plane.input_period_ms(deployment) == 400
+
+
 def test_flush_period_of_a_wide_exchange_is_not_idleness(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flowyarn_engine.network.connect.flush_period_ms", lambda *_: 500)
     strategy = WATERMARKS.with_idleness(Duration.of_millis(50))

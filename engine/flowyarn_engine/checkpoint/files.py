@@ -332,8 +332,8 @@ def _link(source: Files, path: str, target: Files, copy: str) -> bool:
     if not (isinstance(source, LocalFiles) and isinstance(target, LocalFiles)):
         return False
     try:
-        # A link shares its permissions with the original, which may belong to a user's savepoint.
-        # They must not be changed. Working files are in a private directory, so any will do.
+        # A hard link shares its permissions with the original, which may belong to a savepoint, so
+        # never change them. Working files are in a private directory and can have any permissions.
         mode = stat.S_IMODE(os.stat(local_path(path)).st_mode)
         if target.is_durable and mode != _parent_mode(local_path(copy)) & 0o644:
             return False

@@ -97,7 +97,7 @@ class RestoredFiles:
         )
 
     def _verify(self, checksums: Mapping[str, int]) -> None:
-        """Compare downloads with a savepoint's checksums. RocksDB checks only what it reads."""
+        """Compare files with a savepoint's checksums. RocksDB verifies only blocks in use."""
         for path in self._checksums.keys() & checksums.keys():
             if checksums[path] != self._checksums[path]:
                 raise StateError(

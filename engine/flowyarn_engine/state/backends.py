@@ -385,10 +385,10 @@ class KeyedStateBackend(ABC):
             table.put_all(entries)
 
     def _in_layout_of(self, table: StateTable, piece: Piece) -> Iterator[tuple[Any, Any]]:
-        """Yield the keys and values of a piece, with timestamps if the table or the piece has them.
+        """Return the keys and values of a piece, in parts.
 
-        After TTL was enabled or disabled, a subtask converts a table when a function first requests
-        the state. The subtasks of one snapshot can therefore differ.
+        If only the piece or only the table has TTL timestamps, add them to the other. The subtasks
+        of a snapshot can differ, because each converts a table when a function first requests it.
         """
         parts = pickling.loads_all(piece.data)
         if table.with_ttl == piece.state.with_ttl:

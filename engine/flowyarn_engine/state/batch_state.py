@@ -262,7 +262,7 @@ class OwningValues(Values):
         self._entries = entries
         #: The keys with collections that have not yet been checked for expiry in this round.
         self._unchecked: list[Any] = []
-        #: The same for the rounds of `clean_up`, and the time at which the next round starts.
+        #: The keys that `clean_up` has yet to check in its round, and the start of its next round.
         self._due: list[Any] = []
         self._round_ms = -inf
 

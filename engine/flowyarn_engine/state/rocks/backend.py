@@ -203,7 +203,7 @@ class RocksDBStateBackend(KeyedStateBackend):
             self._adopt(database)
 
     def _differs_in_ttl(self, database: Database) -> bool:
-        """Return whether a state has timestamps only here or only in another database."""
+        """Return whether a state has TTL timestamps here but not in `database`, or vice versa."""
         states = (state for _, _, state in database.tables if state.table in self._tables)
         return any(state.with_ttl != self._tables[state.table].with_ttl for state in states)
 

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import gc
 import signal
 import sys
 import threading
@@ -122,8 +123,13 @@ def test_cancelling_a_worker_thread_interrupts_user_code_but_not_engine_code() -
     assert len(interrupted_after) == 50
 
 
-def test_cancellation_does_not_hit_a_thread_that_the_worker_is_starting() -> None:
+def test_cancellation_does_not_hit_a_thread_that_the_worker_is_starting(
+    request: pytest.FixtureRequest,
+) -> None:
     """In Python 3.11, that thread would die before it has told the worker that it runs."""
+    # A collection in the worker would call the weak references' callbacks of earlier tests.
+    gc.disable()
+    request.addfinalizer(gc.enable)
 
     def start_threads(guard: ThreadGuard, started: threading.Event) -> None:
         threads = []  # kept, because a weak reference's callback would swallow the interrupt

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import io
-import threading
 from collections.abc import Callable
+from contextlib import closing
+from queue import Empty, SimpleQueue
+from threading import Thread
 from typing import Any, BinaryIO, Final, TypeVar, cast
 
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
@@ -20,39 +22,78 @@ T = TypeVar("T")
 
 
 def call_with_timeout(path: str, call: Callable[[], T], timeout: float = TIMEOUT) -> T:
-    """Run a call to the file system of `path` with a timeout, and return its result.
+    """Run one call in a `CallThread`, and return its result."""
+    with closing(CallThread(path, timeout)) as thread:
+        return thread.run(call)
 
-    The call runs in its own thread, which is abandoned on a timeout. The request may still be
-    executed afterward, and later calls do not wait for it.
 
-    Raises:
-        ClusterUnreachableError: If the call times out.
-        FlowyarnError: If the call fails.
+class CallThread:
+    """A thread that runs successive calls to a remote file system, with a timeout per call.
+
+    A transfer uses one instance for all of its calls. With a new thread for each megabyte, an
+    upload to HDFS would need about a fifth more CPU time.
+
+    Args:
+        path: The URL that the calls access.
+        timeout: The timeout per call, in seconds.
     """
-    returned: list[T] = []
-    raised: list[Exception] = []
 
-    def run() -> None:
+    def __init__(self, path: str, timeout: float = TIMEOUT) -> None:
+        self._path = path
+        self._timeout = timeout
+        #: The queue of the running thread, if there is one. None in the queue ends the thread.
+        self._tasks: SimpleQueue[Callable[[], None] | None] | None = None
+
+    def run(self, call: Callable[[], T]) -> T:
+        """Run a call, and return its result.
+
+        On a timeout, the thread is abandoned. The request may still be executed afterward, and
+        later calls do not wait for it.
+
+        Raises:
+            ClusterUnreachableError: If the call times out.
+            FlowyarnError: If the call fails.
+        """
+        outcome: SimpleQueue[tuple[Any, BaseException | None]] = SimpleQueue()
+
+        def task() -> None:
+            try:
+                outcome.put((call(), None))
+            # fsspec implementations raise arbitrary exception types, and hdfs-native can panic.
+            except BaseException as error:
+                outcome.put((None, error))
+
+        if self._tasks is None:
+            tasks: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+            Thread(target=_run_tasks, args=(tasks,), name="remote file system", daemon=True).start()
+            self._tasks = tasks
+        self._tasks.put(task)
         try:
-            returned.append(call())
-        # fsspec implementations raise arbitrary exception types.
-        except Exception as error:
-            raised.append(error)
+            result, error = outcome.get(timeout=self._timeout)
+        except Empty:
+            self.close()
+            raise ClusterUnreachableError(
+                f"request for {self._path} timed out after {self._timeout:g} s",
+                hint="check that the file system is running and reachable from this machine",
+            ) from None
+        if error is not None:
+            raise _translated(error, self._path) from error
+        return cast(T, result)
 
-    thread = threading.Thread(target=run, name="remote file system", daemon=True)
-    thread.start()
-    thread.join(timeout)
-    if returned:
-        return returned[0]
-    if raised:
-        raise _translated(raised[0], path) from raised[0]
-    raise ClusterUnreachableError(
-        f"request for {path} timed out after {timeout:g} s",
-        hint="check that the file system is running and reachable from this machine",
-    )
+    def close(self) -> None:
+        """Let the thread end after its current call. A later call starts a new thread."""
+        if self._tasks is not None:
+            self._tasks.put(None)
+            self._tasks = None
 
 
-def _translated(error: Exception, path: str) -> FlowyarnError:
+def _run_tasks(tasks: SimpleQueue[Callable[[], None] | None]) -> None:
+    while (task := tasks.get()) is not None:
+        task()
+        del task  # it refers to the file, which is closed when its last reference is dropped
+
+
+def _translated(error: BaseException, path: str) -> FlowyarnError:
     if isinstance(error, FlowyarnError):
         return error
     if path.partition(":")[0] in hdfs.SCHEMES:
@@ -95,9 +136,8 @@ class _RemoteFile(io.RawIOBase):
     """
 
     def __init__(self, path: str, file: Any, timeout: float, writes: bool) -> None:
-        self._path = path
         self._file = file
-        self._timeout = timeout
+        self._thread = CallThread(path, timeout)
         self._writes = writes
         self._failure: FlowyarnError | None = None
 
@@ -136,15 +176,14 @@ class _RemoteFile(io.RawIOBase):
                 if self._failure is None:
                     self._call("close")
             finally:
+                self._thread.close()
                 super().close()
 
     def _call(self, method: str, *arguments: Any) -> Any:
         self._check()
         file = self._file
         try:
-            return call_with_timeout(
-                self._path, lambda: getattr(file, method)(*arguments), self._timeout
-            )
+            return self._thread.run(lambda: getattr(file, method)(*arguments))
         except FlowyarnError as error:
             self._failure = error
             # Client libraries close a file when its last reference is dropped, and closing can hang
@@ -152,6 +191,10 @@ class _RemoteFile(io.RawIOBase):
             # thread that is already stuck in the timed-out call.
             self._file = file = None
             raise
+        finally:
+            # Readers keep no thread, because their number can grow with the parallelism.
+            if not self._writes or self._failure is not None:
+                self._thread.close()
 
     def _check(self) -> None:
         if self._failure is not None:

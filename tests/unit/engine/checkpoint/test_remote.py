@@ -1,5 +1,7 @@
 import io
 import threading
+from contextlib import closing
+from typing import Any
 
 import pytest
 from deadline import DEADLINE_S
@@ -21,6 +23,50 @@ def test_slow_remote_storage_call_times_out_but_keeps_running_in_the_background(
         remote.call_with_timeout("s3://a/b", call, timeout=0.001)
     allowed.set()
     assert done.wait(DEADLINE_S)
+
+
+def test_call_after_a_timeout_does_not_wait_for_the_abandoned_call() -> None:
+    allowed = threading.Event()
+    with closing(remote.CallThread("s3://a/b", timeout=0.5)) as thread:
+        with pytest.raises(ClusterUnreachableError):
+            thread.run(allowed.wait)
+        assert thread.run(lambda: 7) == 7
+    allowed.set()
+
+
+class Recording(io.BytesIO):
+    """A file that records the threads that access it."""
+
+    def __init__(self) -> None:
+        super().__init__(b"content")
+        self.threads: set[threading.Thread] = set()
+
+    def read(self, size: int | None = -1) -> bytes:
+        self.threads.add(threading.current_thread())
+        return super().read(size)
+
+    def write(self, data: Any) -> int:
+        self.threads.add(threading.current_thread())
+        return super().write(data)
+
+
+def test_writer_uses_one_thread_until_it_is_closed() -> None:
+    target = Recording()
+    with remote.writer("s3://a/b", target) as file:
+        for _ in range(3):
+            file.write(bytes(remote.BUFFER_BYTES))
+    [thread] = target.threads
+    thread.join(DEADLINE_S)
+    assert not thread.is_alive()
+
+
+def test_open_reader_keeps_no_thread() -> None:
+    source = Recording()
+    with remote.reader("s3://a/b", source) as file:
+        assert file.read(1) == b"c"
+        [thread] = source.threads
+        thread.join(DEADLINE_S)
+        assert not thread.is_alive()
 
 
 class Full(io.BytesIO):

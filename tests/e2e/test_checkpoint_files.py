@@ -7,6 +7,10 @@ import signal
 import subprocess
 import sys
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from statistics import median
+from urllib.parse import urlsplit
 
 import psutil
 import pytest
@@ -17,8 +21,9 @@ from deadline import DEADLINE_S
 from hadoop import Hadoop, wait_until
 
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError
+from flowyarn.hadoop import hdfs, site_files
 from flowyarn.io.filesystems import join
-from flowyarn_engine.checkpoint import remote
+from flowyarn_engine.checkpoint import hdfs_files, remote
 from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
 
 # A leader that publishes checkpoints continuously and always has a state file open.
@@ -78,13 +83,51 @@ def is_stopped(pid: int) -> bool:
         return False
 
 
+def listener_of(address: str) -> int:
+    """Return the ID of the process that listens on the port of an address."""
+    port = int(address.rpartition(":")[2])
+    listening = [socket for socket in psutil.net_connections("tcp") if socket.status == "LISTEN"]
+    pid = next(socket.pid for socket in listening if socket.laddr.port == port)
+    assert pid
+    return pid
+
+
+def test_new_file_is_closed_without_the_retry_delay_of_hdfs_native(place: Place) -> None:
+    durations_s = []
+    for number in range(15):
+        path, start_s = place.path(str(number)), time.monotonic()
+        place.files.create(path, b"state" * 1000 ** (number % 3))
+        durations_s.append(time.monotonic() - start_s)
+        # The NameNode rejects an append to a file that is still open.
+        hdfs.filesystem(path).client.append(urlsplit(path).path).close()
+        assert place.files.read(path) == b"state" * 1000 ** (number % 3)
+    assert median(durations_s) < 0.5
+
+
+def test_close_waits_for_hung_data_node_and_loses_nothing(place: Place, hadoop: Hadoop) -> None:
+    site = site_files.read(hadoop.conf_dir / "hdfs-site.xml")
+    data_node, path = listener_of(site["dfs.datanode.address"]), place.path("a.state")
+    file = place.files.open_new(path)
+    file.write(b"written")
+    file.flush()
+    os.kill(data_node, signal.SIGSTOP)
+    with ThreadPoolExecutor(1) as threads:
+        try:
+            wait_until(lambda: is_stopped(data_node), "all threads of the DataNode have stopped")
+            file.write(b" and buffered")
+            closing = threads.submit(file.close)
+            with pytest.raises(TimeoutError):
+                closing.result(2 * sum(hdfs_files._CLOSE_CHECK_DELAYS_S))
+        finally:
+            os.kill(data_node, signal.SIGCONT)
+        closing.result(DEADLINE_S)
+    assert place.files.read(path) == b"written and buffered"
+
+
 def test_calls_to_hung_name_node_time_out_but_may_complete_later(
     place: Place, hadoop: Hadoop
 ) -> None:
-    port = int(hadoop.default_fs.rpartition(":")[2])
-    listening = [socket for socket in psutil.net_connections("tcp") if socket.status == "LISTEN"]
-    name_node = next(socket.pid for socket in listening if socket.laddr.port == port)
-    assert name_node
+    name_node = listener_of(hadoop.default_fs)
     place.files.create(place.path("old"), b"")
     # Only the calls that must hang get the short timeout, which a busy NameNode can also exceed.
     impatient, path = HdfsFiles(timeout=0.5), place.path("a.state")

@@ -6,11 +6,17 @@ exist yet.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterator
-from typing import Any, BinaryIO
+from contextlib import closing, suppress
+from typing import Any, BinaryIO, Final
 
+from flowyarn.errors import FlowyarnError
 from flowyarn.hadoop import hdfs
 from flowyarn_engine.checkpoint import remote
+
+#: The delays before each check of a file that is being closed, in seconds.
+_CLOSE_CHECK_DELAYS_S: Final = (0.02, 0.04, 0.08, 0.16, 0.16, 0.16)
 
 
 class HdfsFiles:
@@ -103,7 +109,8 @@ class HdfsFiles:
 
         mode = self._parent_mode(path) & 0o644
         options = WriteOptions(overwrite=False, create_parent=False, permission=mode)
-        return remote.writer(path, self._call("create", path, options), self._timeout)
+        file = _NewFile(path, self._call("create", path, options))
+        return remote.writer(path, file, self._timeout)
 
     def open(self, path: str) -> BinaryIO:
         """Open a seekable file for reading."""
@@ -123,8 +130,9 @@ class HdfsFiles:
                 size += len(packet)
             return b"".join(parts)
 
-        while chunk := remote.call_with_timeout(path, next_chunk, self._timeout):
-            yield chunk
+        with closing(remote.CallThread(path, self._timeout)) as thread:
+            while chunk := thread.run(next_chunk):
+                yield chunk
 
     def range_reader(self, path: str) -> Callable[[int, int], bytes]:
         """Return a function that reads parts of a file. The NameNode is asked only once."""
@@ -153,6 +161,59 @@ class HdfsFiles:
 
     def _run_request(self, path: str, request: Callable[[], Any]) -> Any:
         return hdfs.after_safe_mode(lambda: remote.call_with_timeout(path, request, self._timeout))
+
+
+class _NewFile:
+    """An hdfs-native writer of a new file, whose `close` returns once all blocks are complete.
+
+    The NameNode refuses to close a file until a DataNode has reported the last block. That report
+    can arrive just after the client's request, and hdfs-native then waits 500 ms before it asks
+    again. A checkpoint would wait twice: for its state, and for its metadata. So if closing takes
+    long, this class checks whether the blocks are complete, and then closes the file by recovering
+    its lease. The NameNode treats the later request of hdfs-native as a harmless retry.
+    """
+
+    def __init__(self, path: str, writer: Any) -> None:
+        self._path = path
+        self._writer = writer
+        self._size = 0
+
+    def write(self, data: bytes) -> None:
+        """Append to the file."""
+        self._writer.write(data)
+        self._size += len(data)
+
+    def close(self) -> None:
+        """Complete the replicas, and wait until the NameNode has closed the file."""
+        errors: list[BaseException] = []
+
+        def close() -> None:
+            try:
+                self._writer.close()
+            except BaseException as error:  # a panic in hdfs-native is not an `Exception`
+                errors.append(error)
+
+        thread = threading.Thread(target=close, name="hdfs-close", daemon=True)
+        thread.start()
+        for delay_s in _CLOSE_CHECK_DELAYS_S:
+            thread.join(delay_s)
+            if not thread.is_alive():
+                break
+            with suppress(FlowyarnError, OSError, RuntimeError):  # the writer reports real failures
+                if self._close_if_complete():
+                    return
+        thread.join()
+        if errors:
+            raise errors[0]
+
+    def _close_if_complete(self) -> bool:
+        """Close the file if all of its blocks are complete, and return whether it is closed."""
+        files = hdfs.filesystem(self._path)
+        # A reader's length counts only complete blocks. The length in the file's status would not
+        # do: after a pipeline recovery, it includes bytes that are still in transit, and lease
+        # recovery would cut them off.
+        complete_bytes = len(files.client.read(_strip_scheme(self._path)))
+        return complete_bytes == self._size and hdfs.recover_lease(files, self._path)
 
 
 def _parent(path: str) -> str:

@@ -7,17 +7,20 @@ needs 25 GB.
 from __future__ import annotations
 
 import json
+import mmap
 import os
 import shutil
 import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from statistics import mean
 from typing import Any
 from xml.etree import ElementTree
+
+import psutil
 
 from benchmarks import systems
 from benchmarks.options import Options
@@ -44,6 +47,8 @@ _TIMEOUT_S = 1_800
 _POLL_FRACTION, _POLL_S_MIN = 0.01, 0.02
 #: A cluster that uses less CPU than this has finished its compactions and JIT compilations.
 _IDLE_CORES = 0.35
+#: The memory that is touched before an operation, per key. See `_touch_free_memory`.
+_TOUCHED_BYTES_PER_KEY = 2_500
 
 
 def run(options: Options) -> Iterator[Series]:
@@ -80,7 +85,7 @@ def _running_job(system: str, directory: Path, keys: int) -> Iterator[_Job]:
         for role in ("jobmanager", "taskmanager", "taskmanager", "taskmanager"):
             cluster.start(role)
         cluster.submit(keys)
-        job = _Job(cluster, f"{url}/savepoints")
+        job = _Job(cluster, f"{url}/savepoints", keys)
         job.run_round(0)
         job.settle()
         yield job
@@ -93,8 +98,8 @@ def _running_job(system: str, directory: Path, keys: int) -> Iterator[_Job]:
 class _Job:
     """The operations on a running job."""
 
-    def __init__(self, cluster: Cluster, savepoints: str) -> None:
-        self._cluster, self._savepoints = cluster, savepoints
+    def __init__(self, cluster: Cluster, savepoints: str, keys: int) -> None:
+        self._cluster, self._savepoints, self._keys = cluster, savepoints, keys
         self._parallelism, self._round = 2, 0
 
     def measure(self, case: str, system: str, rounds: int) -> Series:
@@ -112,11 +117,11 @@ class _Job:
         if case == "checkpoint":
             self._round += 1
             self.run_round(self._round)
-            return self._cost(self._checkpoint)
+            return self._cost(self._checkpoint, self._keys // 10)
         self.settle()
         if case in ("native", "canonical"):
             body = {"target-directory": self._savepoints, "formatType": case.upper()}
-            cost = self._cost(lambda: self._trigger("savepoints", body))
+            cost = self._cost(lambda: self._trigger("savepoints", body), self._keys)
             hdfs.filesystem(self._savepoints).rm(self._savepoints, recursive=True)
             return cost
         pid = int((cluster.control / "running-1").read_text())
@@ -142,16 +147,23 @@ class _Job:
         self.run_round("read")
         return not (self._cluster.control / "wrong").exists()
 
-    def _cost(self, operation: Callable[[], object]) -> tuple[float, float]:
-        """Return the seconds of an operation, and the megabytes that HDFS wrote and read."""
+    def _cost(self, operation: Callable[[], object], keys: int) -> tuple[float, float]:
+        """Return the seconds of an operation, and the megabytes that HDFS wrote and read.
+
+        Args:
+            operation: Runs the operation, and returns when it is complete.
+            keys: The approximate number of keys whose state the operation transfers.
+        """
         self._await_idle()
-        bytes_before, start_s = _data_node_bytes(), time.monotonic()
+        bytes_before = _data_node_bytes()
+        _touch_free_memory(keys * _TOUCHED_BYTES_PER_KEY)
+        start_s = time.monotonic()
         operation()
         elapsed_s = time.monotonic() - start_s
         return elapsed_s, (_data_node_bytes() - bytes_before) / 1e6
 
     def _restart_cost(self, cause: Callable[[], object]) -> tuple[float, float]:
-        return self._cost(lambda: self._await_subtasks("running", cause))
+        return self._cost(lambda: self._await_subtasks("running", cause), self._keys)
 
     def _await_subtasks(self, marker: str, cause: Callable[[], object]) -> None:
         """Call `cause`, and wait until every subtask has created a new marker file."""
@@ -184,6 +196,20 @@ class _Job:
             time.sleep(max(_POLL_S_MIN, elapsed_s * _POLL_FRACTION))
         result = rest.get(status)["operation"]
         assert not (result.get("failure-cause") or result.get("failureCause")), result
+
+
+def _touch_free_memory(bytes_max: int) -> None:
+    """Use free memory once, so that the page cache of the next operation gets resident pages.
+
+    A virtual machine can return free pages to its host. Writing a file to such pages can take ten
+    times as long, so the time of an operation would depend on which pages it gets.
+    """
+    size = min(bytes_max, psutil.virtual_memory().free * 3 // 4)
+    with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) as memory:
+        with suppress(OSError):  # the kernel may lack huge pages, which only save time here
+            memory.madvise(mmap.MADV_HUGEPAGE)
+        for offset in range(0, size, mmap.PAGESIZE):
+            memory[offset] = 1
 
 
 def _hadoop_property(site: str, name: str) -> str:

@@ -1,7 +1,7 @@
 """Time and bytes of checkpoints, savepoints, recovery and rescaling with 4 GB of state in HDFS.
 
 The DataNode counts the bytes, so the figures do not depend on either system's own metrics. `TMPDIR`
-needs 25 GB.
+needs 40 GB.
 """
 
 from __future__ import annotations
@@ -9,12 +9,11 @@ from __future__ import annotations
 import json
 import mmap
 import os
-import shutil
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from statistics import mean
 from typing import Any
@@ -57,15 +56,39 @@ def run(options: Options) -> Iterator[Series]:
     included = options.included(FLOWYARN, FLINK)
     systems.install(included)
     keys = 20_000 if options.quick else 4_000_000
-    with tempfile.TemporaryDirectory(prefix="fy-large-") as directory, hadoop(directory):
-        for system in included:
-            with _running_job(system, Path(directory, system), keys) as job:
-                results = [job.measure(case, system, options.rounds) for case in cases]
-                is_right = job.verify()
-            for series in results:
-                series.records, series.is_checked = keys, is_right
-                series.error = None if is_right else f"{WRONG}a key has lost its value"
-            yield from results
+    with (
+        tempfile.TemporaryDirectory(prefix="fy-large-") as directory,
+        hadoop(directory),
+        ExitStack() as stack,
+    ):
+        jobs = {
+            system: stack.enter_context(_running_job(system, Path(directory, system), keys))
+            for system in included
+        }
+        results = [series for case in cases for series in _measure(case, jobs, options.rounds)]
+        is_right = {system: job.verify() for system, job in jobs.items()}
+    for series in results:
+        series.records, series.is_checked = keys, is_right[series.system]
+        series.error = None if series.is_checked else f"{WRONG}a key has lost its value"
+    yield from results
+
+
+def _measure(case: str, jobs: Mapping[str, _Job], rounds: int) -> list[Series]:
+    """Repeat an operation. A rescaling changes the job, so it is measured once.
+
+    The systems take turns, because the speed of a shared machine changes within minutes.
+    """
+    results = [Series(_TITLES[case], system, {"time": [], "bytes": []}) for system in jobs]
+    count = _CHECKPOINTS_PER_ROUND if case == "checkpoint" else 1
+    for number in range(1 if case == "rescaling" else rounds):
+        for series in reversed(results) if number % 2 else results:
+            for job in jobs.values():  # the previous turn may have started a compaction
+                job.await_idle()
+            costs = [jobs[series.system].measure(case) for _ in range(count)]
+            times_s, megabytes = zip(*costs, strict=True)
+            series.values["time"].append(mean(times_s))
+            series.values["bytes"].append(mean(megabytes))
+    return results
 
 
 def missed_targets(section: Section) -> Iterator[str]:
@@ -78,7 +101,7 @@ def missed_targets(section: Section) -> Iterator[str]:
 @contextmanager
 def _running_job(system: str, directory: Path, keys: int) -> Iterator[_Job]:
     """Run a job with all its state checkpointed, on a cluster with a spare TaskManager."""
-    url = f"{_hadoop_property('core', 'fs.defaultFS')}/large-state"
+    url = f"{_hadoop_property('core', 'fs.defaultFS')}/large-state/{system}"
     cluster_type = FlowyarnCluster if system == FLOWYARN else FlinkCluster
     cluster = cluster_type(directory, f"{url}/checkpoints")
     try:
@@ -91,8 +114,6 @@ def _running_job(system: str, directory: Path, keys: int) -> Iterator[_Job]:
         yield job
     finally:
         cluster.stop()
-    hdfs.filesystem(url).rm(url, recursive=True)
-    shutil.rmtree(directory)
 
 
 class _Job:
@@ -102,17 +123,8 @@ class _Job:
         self._cluster, self._savepoints, self._keys = cluster, savepoints, keys
         self._parallelism, self._round = 2, 0
 
-    def measure(self, case: str, system: str, rounds: int) -> Series:
-        """Repeat an operation. A rescaling changes the job, so it is measured once."""
-        series = Series(_TITLES[case], system, {"time": [], "bytes": []})
-        count = _CHECKPOINTS_PER_ROUND if case == "checkpoint" else 1
-        for _ in range(1 if case == "rescaling" else rounds):
-            times_s, megabytes = zip(*(self._measure_once(case) for _ in range(count)), strict=True)
-            series.values["time"].append(mean(times_s))
-            series.values["bytes"].append(mean(megabytes))
-        return series
-
-    def _measure_once(self, case: str) -> tuple[float, float]:
+    def measure(self, case: str) -> tuple[float, float]:
+        """Run an operation once, and return its seconds and megabytes."""
         cluster = self._cluster
         if case == "checkpoint":
             self._round += 1
@@ -140,7 +152,7 @@ class _Job:
     def settle(self) -> None:
         """Take a checkpoint that contains the results of all pending compactions."""
         for _ in range(2):
-            self._await_idle()
+            self.await_idle()
             self._checkpoint()
 
     def verify(self) -> bool:
@@ -154,7 +166,7 @@ class _Job:
             operation: Runs the operation, and returns when it is complete.
             keys: The approximate number of keys whose state the operation transfers.
         """
-        self._await_idle()
+        self.await_idle()
         bytes_before = _data_node_bytes()
         _touch_free_memory(keys * _TOUCHED_BYTES_PER_KEY)
         start_s = time.monotonic()
@@ -173,7 +185,7 @@ class _Job:
         cause()
         await_job(lambda: all(file.exists() for file in files), _TIMEOUT_S)
 
-    def _await_idle(self) -> None:
+    def await_idle(self) -> None:
         def is_idle() -> bool:
             os.sync()
             start_s = self._cluster.cpu_s()

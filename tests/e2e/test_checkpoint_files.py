@@ -104,6 +104,42 @@ def test_new_file_is_closed_without_the_retry_delay_of_hdfs_native(place: Place)
     assert median(durations_s) < 0.5
 
 
+# Deleting the files makes the delayed requests of hdfs-native fail. They are still pending at the
+# second exit, which is slow enough for them to return while Python shuts down.
+CLOSES_AND_EXITS = """
+import gc, os, signal, sys, threading, time
+from flowyarn_engine.checkpoint.files import files_of
+
+def write_and_delete():
+    files = files_of(sys.argv[1])
+    for number in range(5):
+        files.create(f"{sys.argv[1]}/{number}", b"state")
+        files.remove(f"{sys.argv[1]}/{number}")
+
+class SlowExit:
+    def __del__(self, sleep=time.sleep):
+        sleep(1)
+
+gc.disable()
+write_and_delete()
+for thread in threading.enumerate():
+    if thread.name == "hdfs-close":
+        thread.join()
+if os.fork() == 0:
+    signal.alarm(30)
+    gc.collect()
+    os._exit(0)
+assert os.wait()[1] == 0
+write_and_delete()
+slow_exit = SlowExit()
+"""
+
+
+def test_process_can_fork_and_exit_after_closing_files(place: Place) -> None:
+    command = [sys.executable, "-c", CLOSES_AND_EXITS, place.directory]
+    subprocess.run(command, check=True, timeout=DEADLINE_S)
+
+
 def test_close_waits_for_hung_data_node_and_loses_nothing(place: Place, hadoop: Hadoop) -> None:
     site = site_files.read(hadoop.conf_dir / "hdfs-site.xml")
     data_node, path = listener_of(site["dfs.datanode.address"]), place.path("a.state")

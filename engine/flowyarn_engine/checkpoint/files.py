@@ -27,8 +27,8 @@ from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
 from flowyarn_engine.checkpoint.object_files import ObjectFiles
 from flowyarn_engine.checkpoint.remote import BUFFER_BYTES
 
-#: The number of files copied concurrently. HDFS takes half a second per file, however small the
-#: file is.
+#: The number of files copied concurrently. Each file on HDFS takes several requests and a disk
+#: sync, however small it is.
 COPIES_MAX: Final = 8
 #: The permissions of a directory that only its owner can open.
 PRIVATE: Final = 0o700

@@ -6,7 +6,9 @@ exist yet.
 
 from __future__ import annotations
 
+import atexit
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from typing import Any, BinaryIO, Final
@@ -17,6 +19,9 @@ from flowyarn_engine.checkpoint import remote
 
 #: The delays before each check of a file that is being closed, in seconds.
 _CLOSE_CHECK_DELAYS_S: Final = (0.02, 0.04, 0.08, 0.16, 0.16, 0.16)
+_CLOSE_THREAD: Final = "hdfs-close"
+#: The time for which an exiting process waits for these threads, in seconds.
+_EXIT_WAIT_S: Final = 5.0
 
 
 class HdfsFiles:
@@ -170,7 +175,9 @@ class _NewFile:
     can arrive just after the client's request, and hdfs-native then waits 500 ms before it asks
     again. A checkpoint would wait twice: for its state, and for its metadata. So if closing takes
     long, this class checks whether the blocks are complete, and then closes the file by recovering
-    its lease. The NameNode treats the later request of hdfs-native as a harmless retry.
+    its lease. The later request of hdfs-native has no effect, and its result is ignored.
+
+    The check identifies the file by its path, so no other client may write to the same path.
     """
 
     def __init__(self, path: str, writer: Any) -> None:
@@ -186,25 +193,22 @@ class _NewFile:
     def close(self) -> None:
         """Complete the replicas, and wait until the NameNode has closed the file."""
         errors: list[BaseException] = []
-
-        def close() -> None:
-            try:
-                self._writer.close()
-            except BaseException as error:  # a panic in hdfs-native is not an `Exception`
-                errors.append(error)
-
-        thread = threading.Thread(target=close, name="hdfs-close", daemon=True)
+        # Only the thread keeps the writer, whose finalizer can call the NameNode again.
+        thread = threading.Thread(
+            target=_close, args=(self._writer, errors), name=_CLOSE_THREAD, daemon=True
+        )
+        self._writer = None
         thread.start()
         for delay_s in _CLOSE_CHECK_DELAYS_S:
             thread.join(delay_s)
             if not thread.is_alive():
                 break
             with suppress(FlowyarnError, OSError, RuntimeError):  # the writer reports real failures
-                if self._close_if_complete():
+                if self._size and self._close_if_complete():
                     return
         thread.join()
         if errors:
-            raise errors[0]
+            raise errors.pop()
 
     def _close_if_complete(self) -> bool:
         """Close the file if all of its blocks are complete, and return whether it is closed."""
@@ -214,6 +218,25 @@ class _NewFile:
         # recovery would cut them off.
         complete_bytes = len(files.client.read(_strip_scheme(self._path)))
         return complete_bytes == self._size and hdfs.recover_lease(files, self._path)
+
+
+def _close(writer: Any, errors: list[BaseException]) -> None:
+    try:
+        writer.close()
+    except BaseException as error:  # a panic in hdfs-native is not an `Exception`
+        errors.append(error)
+        # Avoid a reference cycle through the traceback. It would leave the writer to the garbage
+        # collector, which hangs if it finalizes the writer in a forked child.
+        del errors
+
+
+@atexit.register
+def _await_close_threads() -> None:
+    """Wait for the threads, because one that leaves hdfs-native during the exit aborts Python."""
+    deadline_s = time.monotonic() + _EXIT_WAIT_S
+    for thread in threading.enumerate():
+        if thread.name == _CLOSE_THREAD and thread.is_alive():
+            thread.join(max(0, deadline_s - time.monotonic()))
 
 
 def _parent(path: str) -> str:

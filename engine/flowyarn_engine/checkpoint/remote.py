@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 from collections.abc import Callable
 from contextlib import closing
 from queue import Empty, SimpleQueue
@@ -43,6 +44,7 @@ class CallThread:
         self._timeout = timeout
         #: The queue of the running thread, if there is one. None in the queue ends the thread.
         self._tasks: SimpleQueue[Callable[[], None] | None] | None = None
+        self._owner_pid = os.getpid()
 
     def run(self, call: Callable[[], T]) -> T:
         """Run a call, and return its result.
@@ -63,10 +65,10 @@ class CallThread:
             except BaseException as error:
                 outcome.put((None, error))
 
-        if self._tasks is None:
+        if self._tasks is None or self._owner_pid != os.getpid():  # no thread survives a fork
             tasks: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
             Thread(target=_run_tasks, args=(tasks,), name="remote file system", daemon=True).start()
-            self._tasks = tasks
+            self._tasks, self._owner_pid = tasks, os.getpid()
         self._tasks.put(task)
         try:
             result, error = outcome.get(timeout=self._timeout)

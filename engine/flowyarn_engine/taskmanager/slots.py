@@ -31,7 +31,7 @@ from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 CANCEL_RESEND_INTERVAL_MS: Final = 250
 #: The time that a canceled or failed task may take to finalize its output, such as open files,
 #: before its process is killed. The time counts from the start of finalization and may extend
-#: beyond the cancellation grace period. Finalizing a file on HDFS takes half a second.
+#: beyond the cancellation grace period. Finalizing a sink's file on HDFS can take half a second.
 COMPLETION_MS_MAX: Final = 10_000
 #: The minimum interval at which task metrics from the slots trigger a report to the JobManager, in
 #: addition to heartbeats.

@@ -13,7 +13,7 @@ from flowyarn_engine.jobmanager.jobmaster.stage_scheduler import StageScheduler
 from flowyarn_engine.keys.groups import key_group_range
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: Small results are sent to the JobMaster, because closing a file on HDFS takes half a second.
+#: Small results are sent to the JobMaster, because a file on HDFS takes several requests.
 #: Each consumer's deployment may contain all of them, so this limit applies to a whole edge.
 INLINE_BYTES_PER_EDGE: Final = 1 << 20
 

@@ -42,6 +42,7 @@ logger = logging.getLogger(__name__)
 
 _READ_BYTES: Final = 1 << 20
 _CORRUPT: Final = "corrupt"
+_STAMP: Final = ".stamp"
 
 
 class LocalState:
@@ -101,6 +102,8 @@ class LocalState:
             checksums: The CRC-32 of the files that were just uploaded or downloaded, by path.
         """
         copies = self._copies()
+        stamps = {path.name for path in copies.values() if path.suffix == _STAMP}
+        earlier_stamps = {stamp.rsplit(".", 2)[0]: stamp for stamp in stamps}
         for name, path in paths.items():
             if name in copies:
                 file_name = copies[name].name
@@ -112,7 +115,10 @@ class LocalState:
                 with suppress(OSError):  # a link cannot cross file systems
                     copy = _checkpoint_directory(directory, checkpoint_id) / file_name
                     os.link(path, copy)
-                    copy.with_name(_stamp(copy)).touch()
+                    stamp = _stamp(copy)
+                    if name in copies and stamp not in stamps:  # do not certify a modified copy
+                        stamp = earlier_stamps.get(name, stamp)
+                    copy.with_name(stamp).touch()
                     break
 
     @contextmanager
@@ -224,7 +230,7 @@ def _crc32(path: Path) -> int:
 def _stamp(copy: Path) -> str:
     """Return the name of the stamp that matches the copy's current size and modification time."""
     status = copy.stat()
-    return f"{copy.stem}.{status.st_size}-{status.st_mtime_ns}.stamp"
+    return f"{copy.stem}.{status.st_size}-{status.st_mtime_ns}{_STAMP}"
 
 
 def _suffix(checksum: int) -> str:

@@ -61,6 +61,18 @@ def test_damaged_copy_is_discarded(
     assert not path.exists()
 
 
+def test_modified_copy_is_discarded_after_later_checkpoints(
+    local: LocalState, tmp_path: Path
+) -> None:
+    working_file = tmp_path / "working"
+    working_file.hardlink_to(*tmp_path.glob("local/chk-1/a.sst.????????"))
+    working_file.write_bytes(b"rowS")
+    for checkpoint_id in (3, 4):
+        local.add(checkpoint_id, {"a.sst": str(working_file)})
+        local.remove_before(checkpoint_id)
+    assert contents(local) == {}
+
+
 def test_silent_corruption_is_found_by_second_restore(local: LocalState, tmp_path: Path) -> None:
     [path] = tmp_path.glob("local/chk-1/a.sst.????????")
     local.add(2, {"a.sst": str(path)})

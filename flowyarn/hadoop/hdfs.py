@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import functools
+import io
 import os
 import re
 import threading
@@ -246,6 +247,16 @@ def recover_lease(files: AbstractFileSystem, path: str) -> bool:
         return bool(client.recover_lease(files._strip_protocol(path)))
     except (RuntimeError, OSError) as error:
         raise translated(error, path) from error
+
+
+def detach(writer: Any) -> Any:
+    """Return the native writer inside an hdfs-native `FileWriter`, and disable the finalizer.
+
+    The finalizer would close the file. After a failed write, that blocks the garbage collector for
+    about 15 seconds, and in a forked child indefinitely.
+    """
+    io.RawIOBase.close(writer)  # only marks the wrapper as closed
+    return writer.inner
 
 
 def write_with_retries(
@@ -491,6 +502,9 @@ class _OpenFile:
 
     Args:
         query_name_node: Sends any request to the NameNode, and waits for the response.
+
+    Attributes:
+        has_failed: Whether hdfs-native has reported an error for the file.
     """
 
     def __init__(self, inner: Any, path: str, query_name_node: Callable[[], object]) -> None:
@@ -499,6 +513,7 @@ class _OpenFile:
         self._path = path
         self._owner_pid = os.getpid()
         self._timeout: ClusterUnreachableError | None = None
+        self.has_failed = False
 
     def hsync(self) -> None:
         """Persist the written data.
@@ -536,6 +551,7 @@ class _OpenFile:
             )
             raise self._timeout
         for error in errors:
+            self.has_failed = True
             if isinstance(error, RuntimeError | OSError):
                 raise translated(error, self._path) from error
             raise error
@@ -550,6 +566,7 @@ class _OpenFile:
             try:
                 return method(*args)
             except (RuntimeError, OSError) as error:
+                self.has_failed = True
                 raise translated(error, self._path) from error
 
         setattr(self, name, call)  # later calls find the method directly, without `__getattr__`
@@ -579,14 +596,31 @@ def _input_class() -> type[Any]:
     return Input
 
 
+@functools.cache
+def _output_class() -> type[Any]:
+    from hdfs_native import FileWriter
+
+    class Output(FileWriter):
+        """A file writer whose finalizer does not try to close a failed file. See `detach`."""
+
+        inner: Any
+
+        def __del__(self) -> None:
+            if not self.inner.has_failed:
+                super().__del__()
+
+    return Output
+
+
 def _opening(method: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(method)
     def call(self: Any, path: str, *args: Any, **kwargs: Any) -> Any:
         file = method(self, path, *args, **kwargs)
         raw = getattr(file, "raw", file)  # the file may be wrapped in a buffer
-        query = functools.partial(self.info, path)
-        raw.inner = _OpenFile(raw.inner, self.unstrip_protocol(path), query)
-        return _input_class()(raw.inner) if raw.readable() else file
+        url, query = self.unstrip_protocol(path), functools.partial(self.info, path)
+        if raw.readable():
+            return _input_class()(_OpenFile(raw.inner, url, query))
+        return _output_class()(_OpenFile(detach(raw), url, query))
 
     return call
 

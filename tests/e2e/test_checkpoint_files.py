@@ -140,6 +140,71 @@ def test_process_can_fork_and_exit_after_closing_files(place: Place) -> None:
     subprocess.run(command, check=True, timeout=DEADLINE_S)
 
 
+EXITS_WITH_OPEN_FILE = """
+import sys
+from flowyarn_engine.checkpoint.files import files_of
+
+files, path = files_of(sys.argv[1]), sys.argv[1] + "/file"
+if sys.argv[2] == "reader":
+    files.create(path, b"state")
+    file = files.open(path)
+    file.read(1)
+else:
+    file = files.open_new(path)
+    file.write(b"state" * 1_000_000)
+    file.write(b"still in the buffer")
+"""
+
+
+@pytest.mark.parametrize("kind", ["reader", "writer"])
+def test_process_can_exit_with_an_open_file(place: Place, kind: str) -> None:
+    command = [sys.executable, "-c", EXITS_WITH_OPEN_FILE, place.directory, kind]
+    subprocess.run(command, check=True, timeout=DEADLINE_S)
+
+
+# The NameNode rejects the writes to a deleted file. The garbage is collected after a line of input.
+COLLECTS_FAILED_WRITER = """
+import gc, sys
+from flowyarn.errors import ClusterError
+from flowyarn.hadoop.hdfs import filesystem
+from flowyarn_engine.checkpoint.files import files_of
+
+def fail(path, kind):
+    file = files_of(path).open_new(path) if kind == "state" else filesystem(path).open(path, "wb")
+    filesystem(path).rm(path)
+    try:
+        with file:
+            file.write(b"state")
+    except ClusterError:
+        print("failed", flush=True)
+    return file
+
+gc.disable()
+file = fail(*sys.argv[1:])
+input()
+del file
+gc.collect()
+"""
+
+
+@pytest.mark.parametrize("kind", ["state", "output"])
+def test_garbage_collection_of_failed_writer_does_not_wait_for_name_node(
+    place: Place, hadoop: Hadoop, kind: str
+) -> None:
+    name_node = listener_of(hadoop.default_fs)
+    command = [sys.executable, "-c", COLLECTS_FAILED_WRITER, place.path("file"), kind]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+        try:
+            assert program.stdout and program.stdout.readline() == b"failed\n"
+            os.kill(name_node, signal.SIGSTOP)
+            wait_until(lambda: is_stopped(name_node), "all threads of the NameNode have stopped")
+            program.communicate(b"\n", DEADLINE_S)
+        finally:
+            os.kill(name_node, signal.SIGCONT)
+            program.kill()
+    assert program.returncode == 0
+
+
 def test_close_waits_for_hung_data_node_and_loses_nothing(place: Place, hadoop: Hadoop) -> None:
     site = site_files.read(hadoop.conf_dir / "hdfs-site.xml")
     data_node, path = listener_of(site["dfs.datanode.address"]), place.path("a.state")

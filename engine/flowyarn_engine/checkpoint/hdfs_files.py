@@ -182,7 +182,7 @@ class _NewFile:
 
     def __init__(self, path: str, writer: Any) -> None:
         self._path = path
-        self._writer = writer
+        self._writer = hdfs.detach(writer)
         self._size = 0
 
     def write(self, data: bytes) -> None:
@@ -193,11 +193,9 @@ class _NewFile:
     def close(self) -> None:
         """Complete the replicas, and wait until the NameNode has closed the file."""
         errors: list[BaseException] = []
-        # Only the thread keeps the writer, whose finalizer can call the NameNode again.
         thread = threading.Thread(
             target=_close, args=(self._writer, errors), name=_CLOSE_THREAD, daemon=True
         )
-        self._writer = None
         thread.start()
         for delay_s in _CLOSE_CHECK_DELAYS_S:
             thread.join(delay_s)
@@ -225,9 +223,6 @@ def _close(writer: Any, errors: list[BaseException]) -> None:
         writer.close()
     except BaseException as error:  # a panic in hdfs-native is not an `Exception`
         errors.append(error)
-        # Avoid a reference cycle through the traceback. It would leave the writer to the garbage
-        # collector, which hangs if it finalizes the writer in a forked child.
-        del errors
 
 
 @atexit.register

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import sys
 from collections.abc import Callable
 from contextlib import closing
 from queue import Empty, SimpleQueue
@@ -56,6 +57,8 @@ class CallThread:
             ClusterUnreachableError: If the call times out.
             FlowyarnError: If the call fails.
         """
+        if sys.is_finalizing():  # no other thread can run anymore
+            raise ClusterError(f"cannot access {self._path} while Python is exiting")
         outcome: SimpleQueue[tuple[Any, BaseException | None]] = SimpleQueue()
 
         def task() -> None:
@@ -175,7 +178,7 @@ class _RemoteFile(io.RawIOBase):
     def close(self) -> None:
         if not self.closed:
             try:
-                if self._failure is None:
+                if self._failure is None and not sys.is_finalizing():
                     self._call("close")
             finally:
                 self._thread.close()

@@ -14,10 +14,11 @@ task reads the file from the checkpoint.
 
 Verifying all checksums would make the time of a recovery grow with the state. A *stamp* therefore
 records the size and modification time of a copy, and a restore skips the checksum if they match.
-The disk may still have corrupted the copy, but RocksDB verifies each block that it reads. If it
-reports corruption, the task disables all stamps, which the next checkpoint would otherwise
-recreate. A restore also deletes the stamps that it uses, in case the damage crashes the process.
-Uploads bypass RocksDB's checks, so they call `verify`.
+A later checkpoint retains the stamp, so that a modification remains detectable. The disk may still
+have corrupted the copy, but RocksDB verifies each block that it reads. If it reports corruption,
+the task disables all stamps. A restore also deletes the stamps of its files, in case the damage
+crashes the process, and the next checkpoint creates new stamps. Uploads bypass RocksDB's checks, so
+they call `verify`.
 """
 
 from __future__ import annotations
@@ -102,8 +103,7 @@ class LocalState:
             checksums: The CRC-32 of the files that were just uploaded or downloaded, by path.
         """
         copies = self._copies()
-        stamps = {path.name for path in copies.values() if path.suffix == _STAMP}
-        earlier_stamps = {stamp.rsplit(".", 2)[0]: stamp for stamp in stamps}
+        stamps = _stamps_by_name(copies.values())
         for name, path in paths.items():
             if name in copies:
                 file_name = copies[name].name
@@ -115,10 +115,8 @@ class LocalState:
                 with suppress(OSError):  # a link cannot cross file systems
                     copy = _checkpoint_directory(directory, checkpoint_id) / file_name
                     os.link(path, copy)
-                    stamp = _stamp(copy)
-                    if name in copies and stamp not in stamps:  # do not certify a modified copy
-                        stamp = earlier_stamps.get(name, stamp)
-                    copy.with_name(stamp).touch()
+                    for stamp in stamps.get(name) or [_stamp(copy)]:
+                        copy.with_name(stamp).touch()
                     break
 
     @contextmanager
@@ -165,10 +163,12 @@ class LocalState:
         """Return the paths of the intact copies by name, and delete the damaged copies."""
         copies, paths = self._copies(), {}
         uses_stamps = not any(os.path.exists(parent / _CORRUPT) for parent in self._directories)
+        stamps = _stamps_by_name(copies.values())
         for name in copies.keys() & names:
             path = copies[name]
+            removed_stamps = [stamp for stamp in stamps.get(name, ()) if self._remove(stamp)]
             with suppress(OSError):
-                is_unmodified = uses_stamps and self._remove(_stamp(path))
+                is_unmodified = uses_stamps and _stamp(path) in removed_stamps
                 if is_unmodified or _suffix(_crc32(path)) == path.suffix:
                     paths[name] = str(path)
             if name not in paths:
@@ -231,6 +231,15 @@ def _stamp(copy: Path) -> str:
     """Return the name of the stamp that matches the copy's current size and modification time."""
     status = copy.stat()
     return f"{copy.stem}.{status.st_size}-{status.st_mtime_ns}{_STAMP}"
+
+
+def _stamps_by_name(paths: Iterable[Path]) -> dict[str, list[str]]:
+    """Return the file names of the stamps among the paths, by the name of the stamped file."""
+    stamps: dict[str, list[str]] = {}
+    for path in paths:
+        if path.suffix == _STAMP:
+            stamps.setdefault(Path(path.stem).stem, []).append(path.name)
+    return stamps
 
 
 def _suffix(checksum: int) -> str:

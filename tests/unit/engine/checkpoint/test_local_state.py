@@ -73,6 +73,18 @@ def test_modified_copy_is_discarded_after_later_checkpoints(
     assert contents(local) == {}
 
 
+def test_intact_copy_with_outdated_stamp_is_verified_only_once(
+    local: LocalState, tmp_path: Path
+) -> None:
+    [path] = tmp_path.glob("local/chk-1/a.sst.????????")
+    os.utime(path, (1, 1))
+    assert contents(local)["a.sst"] == b"rows"
+    local.add(3, {"a.sst": str(path)})
+    path.write_bytes(b"rowS")
+    os.utime(path, (1, 1))
+    assert contents(local)["a.sst"] == b"rowS", "the second restore must not read the file"
+
+
 def test_silent_corruption_is_found_by_second_restore(local: LocalState, tmp_path: Path) -> None:
     [path] = tmp_path.glob("local/chk-1/a.sst.????????")
     local.add(2, {"a.sst": str(path)})

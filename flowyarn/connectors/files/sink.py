@@ -6,6 +6,7 @@ import io
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
@@ -35,7 +36,7 @@ from flowyarn.connectors.files.sink_config import (
     OutputFileConfig,
     RollingPolicy,
 )
-from flowyarn.errors import ConfigurationError
+from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import (
     Committer,
@@ -436,7 +437,9 @@ class CountedFile(io.RawIOBase):
 
     def give_up(self) -> None:
         """Close the file and discard later writes, such as those from a library's finalizer."""
-        self.inner.close()
+        # Closing usually fails after a failed write, and must not keep the caller from cleaning up.
+        with suppress(FlowyarnError, OSError):
+            self.inner.close()
         self.inner = io.BytesIO()
 
 

@@ -1,5 +1,6 @@
 import dataclasses
 import gc
+import io
 import pickle
 import sys
 
@@ -132,6 +133,21 @@ def test_file_is_not_committed_after_interrupted_write(tmp_path, writer_context,
     writer.flush(True)
     assert writer.prepare_commit() == [] and all_files(tmp_path) == []
     writer.close()
+
+
+def test_writer_removes_files_that_it_cannot_close(tmp_path, writer_context, monkeypatch):
+    class UnclosableFile(io.FileIO):
+        def close(self):
+            if not self.closed:
+                super().close()
+                raise ClusterUnreachableError("the DataNode is dead")
+
+    monkeypatch.setattr(filesystems, "create", lambda path: UnclosableFile(path, "w"))
+    writer = sink_of(tmp_path).create_writer(writer_context(bounded=False))
+    writer.write_batch(batch("lost"), 0)
+    assert all_files(tmp_path)
+    writer.close()
+    assert all_files(tmp_path) == []
 
 
 def test_in_progress_file_is_committed_at_checkpointed_length(tmp_path, writer_context):

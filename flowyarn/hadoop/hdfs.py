@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ctypes
 import functools
-import io
 import os
 import re
 import threading
@@ -247,16 +246,6 @@ def recover_lease(files: AbstractFileSystem, path: str) -> bool:
         return bool(client.recover_lease(files._strip_protocol(path)))
     except (RuntimeError, OSError) as error:
         raise translated(error, path) from error
-
-
-def detach(writer: Any) -> Any:
-    """Return the native writer inside an hdfs-native `FileWriter`, and disable the finalizer.
-
-    The finalizer would close the file. After a failed write, that blocks the garbage collector for
-    about 15 seconds, and in a forked child indefinitely.
-    """
-    io.RawIOBase.close(writer)  # only marks the wrapper as closed
-    return writer.inner
 
 
 def write_with_retries(
@@ -500,11 +489,11 @@ def _class(scheme: str) -> type[AbstractFileSystem]:
 class _OpenFile:
     """A proxy for an hdfs-native file reader or writer that raises flowyarn errors.
 
+    After `write` or `close` has failed, later calls raise the same error. Otherwise, the finalizer
+    of the writer would try to close the file, and block the garbage collector for 15 seconds.
+
     Args:
         query_name_node: Sends any request to the NameNode, and waits for the response.
-
-    Attributes:
-        has_failed: Whether hdfs-native has reported an error for the file.
     """
 
     def __init__(self, inner: Any, path: str, query_name_node: Callable[[], object]) -> None:
@@ -512,8 +501,7 @@ class _OpenFile:
         self._inner = inner
         self._path = path
         self._owner_pid = os.getpid()
-        self._timeout: ClusterUnreachableError | None = None
-        self.has_failed = False
+        self._failure: FlowyarnError | None = None
 
     def hsync(self) -> None:
         """Persist the written data.
@@ -523,8 +511,8 @@ class _OpenFile:
         owns the file, so all later calls raise the same error.
         """
         _check_process(self._owner_pid, self._path)
-        if self._timeout is not None:
-            raise self._timeout
+        if self._failure is not None:
+            raise self._failure
         errors: list[BaseException] = []
 
         def run() -> None:
@@ -544,14 +532,13 @@ class _OpenFile:
                 self._query_name_node()
             thread.join(min(timeout_s, 2 * _PAUSE_MS / 1000))
         if thread.is_alive():
-            self._timeout = ClusterUnreachableError(
+            self._failure = ClusterUnreachableError(
                 f"HDFS did not confirm the data written to {self._path} within {timeout_s:g} s",
                 hint="check the DataNodes and the network to them; raise heartbeat.timeout to "
                 "wait longer",
             )
-            raise self._timeout
+            raise self._failure
         for error in errors:
-            self.has_failed = True
             if isinstance(error, RuntimeError | OSError):
                 raise translated(error, self._path) from error
             raise error
@@ -561,13 +548,15 @@ class _OpenFile:
 
         def call(*args: Any) -> Any:
             _check_process(self._owner_pid, self._path)
-            if self._timeout is not None:
-                raise self._timeout
+            if self._failure is not None:
+                raise self._failure
             try:
                 return method(*args)
             except (RuntimeError, OSError) as error:
-                self.has_failed = True
-                raise translated(error, self._path) from error
+                failure = translated(error, self._path)
+                if name in ("write", "close"):
+                    self._failure = failure
+                raise failure from error
 
         setattr(self, name, call)  # later calls find the method directly, without `__getattr__`
         return call
@@ -596,31 +585,14 @@ def _input_class() -> type[Any]:
     return Input
 
 
-@functools.cache
-def _output_class() -> type[Any]:
-    from hdfs_native import FileWriter
-
-    class Output(FileWriter):
-        """A file writer whose finalizer does not try to close a failed file. See `detach`."""
-
-        inner: Any
-
-        def __del__(self) -> None:
-            if not self.inner.has_failed:
-                super().__del__()
-
-    return Output
-
-
 def _opening(method: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(method)
     def call(self: Any, path: str, *args: Any, **kwargs: Any) -> Any:
         file = method(self, path, *args, **kwargs)
         raw = getattr(file, "raw", file)  # the file may be wrapped in a buffer
-        url, query = self.unstrip_protocol(path), functools.partial(self.info, path)
-        if raw.readable():
-            return _input_class()(_OpenFile(raw.inner, url, query))
-        return _output_class()(_OpenFile(detach(raw), url, query))
+        query = functools.partial(self.info, path)
+        raw.inner = _OpenFile(raw.inner, self.unstrip_protocol(path), query)
+        return _input_class()(raw.inner) if raw.readable() else file
 
     return call
 

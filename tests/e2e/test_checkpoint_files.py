@@ -162,9 +162,11 @@ def test_process_can_exit_with_an_open_file(place: Place, kind: str) -> None:
     subprocess.run(command, check=True, timeout=DEADLINE_S)
 
 
-# The NameNode rejects the writes to a deleted file. The garbage is collected after a line of input.
+# The NameNode rejects the writes to a deleted file. The script collects garbage after it has read a
+# line from stdin.
 COLLECTS_FAILED_WRITER = """
 import gc, sys
+from contextlib import suppress
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn_engine.checkpoint.files import files_of
@@ -182,6 +184,8 @@ def fail(path, kind):
 gc.disable()
 file = fail(*sys.argv[1:])
 input()
+with suppress(ClusterError):
+    file.close()  # as the finalizer of a wrapper does
 del file
 gc.collect()
 """

@@ -7,6 +7,7 @@ exist yet.
 from __future__ import annotations
 
 import atexit
+import io
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -182,7 +183,11 @@ class _NewFile:
 
     def __init__(self, path: str, writer: Any) -> None:
         self._path = path
-        self._writer = hdfs.detach(writer)
+        # Use the native writer directly, and disable its wrapper's finalizer by marking the wrapper
+        # as closed. The finalizer would close the file, which blocks for about 15 seconds after a
+        # failed write. In a forked child, it would block indefinitely.
+        io.RawIOBase.close(writer)
+        self._writer = writer.inner
         self._size = 0
 
     def write(self, data: bytes) -> None:

@@ -55,7 +55,7 @@ class CallThread:
 
         Raises:
             ClusterUnreachableError: If the call times out.
-            FlowyarnError: If the call fails.
+            FlowyarnError: If the call fails, or if Python is exiting.
         """
         if sys.is_finalizing():  # no other thread can run anymore
             raise ClusterError(f"cannot access {self._path} while Python is exiting")
@@ -95,7 +95,7 @@ class CallThread:
 def _run_tasks(tasks: SimpleQueue[Callable[[], None] | None]) -> None:
     while (task := tasks.get()) is not None:
         task()
-        del task  # it refers to the file, which is closed when its last reference is dropped
+        del task  # it refers to the file, which fsspec closes when its last reference is dropped
 
 
 def _translated(error: BaseException, path: str) -> FlowyarnError:
@@ -191,9 +191,9 @@ class _RemoteFile(io.RawIOBase):
             return self._thread.run(lambda: getattr(file, method)(*arguments))
         except FlowyarnError as error:
             self._failure = error
-            # Client libraries close a file when its last reference is dropped, and closing can hang
-            # too. Drop this thread's references, so that the file is closed by the background
-            # thread that is already stuck in the timed-out call.
+            # fsspec closes a file when its last reference is dropped, and closing can hang too.
+            # Drop this thread's references, so that the file is closed by the background thread
+            # that is already stuck in the timed-out call.
             self._file = file = None
             raise
         finally:

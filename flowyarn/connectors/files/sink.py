@@ -36,7 +36,7 @@ from flowyarn.connectors.files.sink_config import (
     OutputFileConfig,
     RollingPolicy,
 )
-from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn.errors import ConfigurationError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import (
     Committer,
@@ -438,7 +438,8 @@ class CountedFile(io.RawIOBase):
     def give_up(self) -> None:
         """Close the file and discard later writes, such as those from a library's finalizer."""
         # Closing usually fails after a failed write, and must not keep the caller from cleaning up.
-        with suppress(FlowyarnError, OSError):
+        # The clients of object stores raise their own exception types.
+        with suppress(Exception):
             self.inner.close()
         self.inner = io.BytesIO()
 
@@ -503,9 +504,8 @@ class _FileWriter(SinkWriter):
         self._count = 0
         self._parts: dict[str, _Part] = {}
         self._closed: list[Pending] = []
-        #: Paths of part files that were open at a checkpoint. `close` must not delete them, because
-        #: a restore needs them.
-        self._checkpointed_paths: set[str] = set()
+        #: The part files that no checkpoint or committable refers to. `close` deletes only these.
+        self._unreferenced_paths: set[str] = set()
         if sink.rolling.age_ms_min is not None:
             context.call_later(sink.check_interval_ms, self._check)
 
@@ -529,6 +529,7 @@ class _FileWriter(SinkWriter):
             part = self._parts.get(bucket)
             if part is None:
                 part = self._parts[bucket] = self._open_part(*self._names(bucket), now_ms)
+                self._unreferenced_paths.add(part.path)
             part.write(part_of_batch)
             part.written_ms = now_ms
             if self._sink.rolling.should_roll_on_size(part.length):
@@ -572,7 +573,7 @@ class _FileWriter(SinkWriter):
 
     def prepare_commit(self) -> list[Any]:
         closed, self._closed = self._closed, []
-        self._checkpointed_paths.difference_update(pending.parts[0].path for pending in closed)
+        self._unreferenced_paths.difference_update(pending.parts[0].path for pending in closed)
         if self._sink.compaction is None:
             return closed
         checkpoint_id = self._context.checkpoint_id
@@ -584,17 +585,14 @@ class _FileWriter(SinkWriter):
         ]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
-        self._checkpointed_paths.update(part.path for part in self._parts.values())
+        self._unreferenced_paths.difference_update(part.path for part in self._parts.values())
         return [part.pending(closed=False) for part in self._parts.values()]
 
     def close(self) -> None:
         for part in self._parts.values():
             part.file.give_up()
-        written = [part.path for part in self._parts.values()]
-        written += [pending.parts[0].path for pending in self._closed]
-        for path in written:
-            if path not in self._checkpointed_paths:
-                fs.remove(path)
+        for path in self._unreferenced_paths:
+            fs.remove(path)
         self._parts.clear()
 
 

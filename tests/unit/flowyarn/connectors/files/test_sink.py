@@ -135,16 +135,23 @@ def test_file_is_not_committed_after_interrupted_write(tmp_path, writer_context,
     writer.close()
 
 
-def test_writer_removes_files_that_it_cannot_close(tmp_path, writer_context, monkeypatch):
+@pytest.mark.parametrize("rolls", [False, True])
+@pytest.mark.parametrize("error", [ClusterUnreachableError, RuntimeError])
+def test_writer_removes_files_that_it_cannot_close(
+    tmp_path, writer_context, monkeypatch, error, rolls
+):
     class UnclosableFile(io.FileIO):
         def close(self):
             if not self.closed:
                 super().close()
-                raise ClusterUnreachableError("the DataNode is dead")
+                raise error("the server is dead")
 
     monkeypatch.setattr(filesystems, "create", lambda path: UnclosableFile(path, "w"))
     writer = sink_of(tmp_path).create_writer(writer_context(bounded=False))
     writer.write_batch(batch("lost"), 0)
+    if rolls:
+        with pytest.raises(error, match="the server is dead"):
+            writer.flush(end_of_input=True)
     assert all_files(tmp_path)
     writer.close()
     assert all_files(tmp_path) == []

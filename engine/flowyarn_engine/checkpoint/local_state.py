@@ -14,11 +14,12 @@ task reads the file from the checkpoint.
 
 Verifying all checksums would make the time of a recovery grow with the state. A *stamp* therefore
 records the size and modification time of a copy, and a restore skips the checksum if they match.
-A later checkpoint retains the stamp, so that a modification remains detectable. The disk may still
-have corrupted the copy, but RocksDB verifies each block that it reads. If it reports corruption,
-the task disables all stamps. A restore also deletes the stamps of its files, in case the damage
-crashes the process, and the next checkpoint creates new stamps. Uploads bypass RocksDB's checks, so
-they call `verify`.
+Later checkpoints retain the stamp. A restore deletes the stamps of its files, in case a damaged
+file crashes the process. The next `add` creates new stamps.
+
+A stamp reveals neither corruption by the disk nor a modification between a restore and the next
+`add`. RocksDB detects both, because it verifies each block that it reads. If it reports corruption,
+the task disables all stamps. Uploads bypass RocksDB's checks, so they call `verify`.
 """
 
 from __future__ import annotations

@@ -385,11 +385,16 @@ class _Part(ABC):
         Args:
             durable: Whether to sync the file so that it survives a power failure.
         """
-        with fs.writing(self.target):
-            self.end()
-            if durable:
-                fs.sync(self.file.inner)
-            self.file.close()
+        try:
+            with fs.writing(self.target):
+                self.end()
+                if durable:
+                    fs.sync(self.file.inner)
+                self.file.close()
+        except BaseException:
+            # Otherwise, the file's finalizer could upload the file after the writer's cleanup.
+            self.file.give_up()
+            raise
         return self.pending(closed=True)
 
     def end(self) -> None:  # noqa: B027
@@ -473,7 +478,11 @@ class _BulkPart(_Part):
         type_info: TypeInformation,
     ) -> None:
         super().__init__(path, target, now_ms)
-        self._writer = factory.create(self.file, type_info)  # type: ignore[arg-type]
+        try:
+            self._writer = factory.create(self.file, type_info)  # type: ignore[arg-type]
+        except BaseException:
+            self.discard()
+            raise
         self._factory = factory
         self._type = type_info
 
@@ -504,7 +513,7 @@ class _FileWriter(SinkWriter):
         self._count = 0
         self._parts: dict[str, _Part] = {}
         self._closed: list[Pending] = []
-        #: The part files that no checkpoint or committable refers to. `close` deletes only these.
+        #: The part files that `close` deletes, because no checkpoint or committable needs them.
         self._unreferenced_paths: set[str] = set()
         if sink.rolling.age_ms_min is not None:
             context.call_later(sink.check_interval_ms, self._check)

@@ -3,6 +3,7 @@ import gc
 import io
 import pickle
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -154,6 +155,35 @@ def test_writer_removes_files_that_it_cannot_close(
             writer.flush(end_of_input=True)
     assert all_files(tmp_path)
     writer.close()
+    assert all_files(tmp_path) == []
+
+
+@pytest.mark.parametrize("step", ["create", "finish"])
+def test_failure_of_bulk_format_leaves_no_file(tmp_path, writer_context, monkeypatch, step):
+    class ObjectStoreFile(io.BytesIO):
+        def __init__(self, path):
+            self.path = Path(path)
+
+        def close(self):
+            if not self.closed:
+                self.path.write_bytes(self.getvalue())
+                super().close()
+
+    def fail(*arguments):
+        raise ValueError("the format failed")
+
+    factory = CsvBulkWriters.for_schema(CsvSchema.builder().add_string_column("a").build())
+    bulk_writer = factory.create(io.BytesIO(), factory.get_row_type())
+    monkeypatch.setattr(type(factory if step == "create" else bulk_writer), step, fail)
+    monkeypatch.setattr(filesystems, "create", ObjectStoreFile)
+    sink = FileSink.for_bulk_format(str(tmp_path), factory).build()
+    writer = sink.create_writer(writer_context(bounded=False))
+    with pytest.raises(ValueError, match="the format failed") as failure:
+        writer.write_batch(batch(("x",)), 0)
+        writer.flush(end_of_input=True)
+    writer.close()
+    del failure  # its traceback refers to the file
+    gc.collect()
     assert all_files(tmp_path) == []
 
 

@@ -489,9 +489,8 @@ def _class(scheme: str) -> type[AbstractFileSystem]:
 class _OpenFile:
     """A proxy for an hdfs-native file reader or writer that raises flowyarn errors.
 
-    After `write` or `close` has failed, later calls raise the same error. Without this, the
-    writer's finalizer would try to close the file, and block garbage collection for about 15
-    seconds.
+    After `write` or `close` has failed, later calls raise the same error. The writer's finalizer
+    therefore fails immediately, instead of blocking garbage collection for about 15 seconds.
 
     Args:
         query_name_node: Sends any request to the NameNode, and waits for the response.

@@ -15,11 +15,11 @@ task reads the file from the checkpoint.
 Verifying all checksums would make the time of a recovery grow with the state. A *stamp* therefore
 records the size and modification time of a copy, and a restore skips the checksum if they match.
 Later checkpoints retain the stamp. A restore deletes the stamps of its files, in case a damaged
-file crashes the process. The next `add` creates new stamps.
+file crashes the process. The next checkpoint creates new stamps.
 
 A stamp reveals neither corruption by the disk nor a modification between a restore and the next
-`add`. RocksDB detects both, because it verifies each block that it reads. If it reports corruption,
-the task disables all stamps. Uploads bypass RocksDB's checks, so they call `verify`.
+checkpoint. RocksDB detects such damage when it reads the affected block, and the task then disables
+all stamps. Uploads bypass RocksDB's checks, so they call `verify`.
 """
 
 from __future__ import annotations
@@ -113,7 +113,9 @@ class LocalState:
             else:
                 continue
             for directory in self._directories:
-                with suppress(OSError):  # a link cannot cross file systems
+                # A link cannot cross file systems. Linking also fails if the copy exists, so that a
+                # restore does not recreate the stamp that `find` has deleted.
+                with suppress(OSError):
                     copy = _checkpoint_directory(directory, checkpoint_id) / file_name
                     os.link(path, copy)
                     for stamp in stamps.get(name) or [_stamp(copy)]:

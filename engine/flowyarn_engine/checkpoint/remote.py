@@ -178,7 +178,7 @@ class _RemoteFile(io.RawIOBase):
     def close(self) -> None:
         if not self.closed:
             try:
-                # Threads no longer run at exit, so an unclosed file remains incomplete.
+                # Threads cannot run during interpreter shutdown, so the file remains incomplete.
                 if self._failure is None and not sys.is_finalizing():
                     self._call("close")
             finally:

@@ -19,7 +19,7 @@ from flowyarn.common.serialization import BulkWriter, BulkWriterFactory
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
-from flowyarn.formats.avro.logical_types import table_types, underlying_types
+from flowyarn.formats.avro.logical_types import table_types, underlying_types, written_types
 from flowyarn.formats.avro.messages import (
     AvroDeserializationSchema,
     AvroRowDeserializationSchema,
@@ -229,7 +229,7 @@ class AvroWriterFactory(BulkWriterFactory):
         return _AvroWriter(stream, self._schema, self._codec)
 
     def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
-        writer = _new_writer(stream, self._schema, self._codec)
+        writer = _new_writer(stream, json.loads(self._schema.text), self._codec)
         for file in files:
             buffered: Any = io.BufferedReader(file)
             for block in _read_blocks(buffered, underlying_types):
@@ -242,15 +242,23 @@ class AvroWriterFactory(BulkWriterFactory):
         return GenericRecordAvroTypeInfo(self._schema)
 
 
-def _new_writer(stream: BinaryIO, schema: AvroSchema, codec: str) -> Any:
+def _new_writer(stream: BinaryIO, definition: Any, codec: str, **options: Any) -> Any:
+    """Write a file's header. With a parsed `definition`, the header would have different names."""
     _require_codec(codec)
-    # With the parsed schema, fastavro would write different names to the header.
-    return fastavro_library().write.Writer(stream, json.loads(schema.text), codec=codec)
+    return fastavro_library().write.Writer(stream, definition, codec=codec, **options)
 
 
 class _AvroWriter(BulkWriter):
+    """Writes the user's schema to the header, but encodes the blocks with `written_types`."""
+
     def __init__(self, stream: BinaryIO, schema: AvroSchema, codec: str) -> None:
-        self._writer = _new_writer(stream, schema, codec)
+        definition = json.loads(schema.text)
+        marker = _new_writer(stream, definition, codec).sync_marker
+        self._stream, self._blocks = stream, io.BytesIO()
+        self._writer = _new_writer(
+            self._blocks, written_types(definition), codec, sync_marker=marker
+        )
+        self._take_blocks()  # discards the second header
         self._check = number_check(schema.parsed)
 
     def write_rows(self, rows: list[Any]) -> None:
@@ -259,6 +267,15 @@ class _AvroWriter(BulkWriter):
         write = self._writer.write
         for record in records:
             write(record)
+        self._stream.write(self._take_blocks())
 
     def finish(self) -> None:
         self._writer.flush()
+        self._stream.write(self._take_blocks())
+        self._stream.flush()
+
+    def _take_blocks(self) -> bytes:
+        blocks = self._blocks.getvalue()
+        self._blocks.seek(0)
+        self._blocks.truncate()
+        return blocks

@@ -14,6 +14,7 @@ import math
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any, Final
+from uuid import UUID
 
 from flowyarn.formats.avro.schema import fastavro_library
 from flowyarn.records.data_types import EXACT
@@ -124,6 +125,20 @@ def table_types(writer_schema: Any) -> Any:
     return _rewritten(writer_schema, rename, keeps_defaults=False)
 
 
+def written_types(schema: Any) -> Any:
+    """Return a schema that accepts both underlying values and the objects of logical types.
+
+    Recent versions of fastavro reject a `uuid` string that is malformed. Flink writes it unchanged.
+    """
+
+    def rename(part: Mapping[str, Any]) -> str:
+        name = str(part["logicalType"])
+        return _ROW + name if (part["type"], name) == ("string", "uuid") else name
+
+    register_conversions()
+    return _rewritten(schema, rename, keeps_defaults=True)
+
+
 def row_types(schema: Any, *, is_written: bool = False) -> Any:
     """Return a schema for the Rows of PyFlink's `AvroRowDeserializationSchema`.
 
@@ -158,6 +173,10 @@ def _timestamp(unit: int, value: int, *schemas: Any) -> datetime.datetime:
     return _EPOCH + _MICROSECOND * (value * unit)
 
 
+def _uuid_string(value: Any, *schemas: Any) -> Any:
+    return str(value) if isinstance(value, UUID) else value
+
+
 def _timestamp_number(unit: int, value: Any, *schemas: Any) -> Any:
     if not isinstance(value, datetime.datetime):
         return value
@@ -169,6 +188,7 @@ def register_conversions() -> None:
     """Register the private logical types with fastavro. Each process must do so before use."""
     fastavro = fastavro_library()
     readers, writers = fastavro.read.LOGICAL_READERS, fastavro.write.LOGICAL_WRITERS
+    writers[f"string-{_ROW}uuid"] = _uuid_string
     for name in _UNITS:
         readers[f"long-{_TABLE}{name}"] = with_unit
     for name in ("bytes", "fixed"):

@@ -15,7 +15,12 @@ from flowyarn.common.serialization import DeserializationSchema, SerializationSc
 from flowyarn.common.typeinfo import ListTypeInfo, RowTypeInfo, TypeInformation, Types
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, InputError
-from flowyarn.formats.avro.logical_types import register_conversions, row_types, underlying_types
+from flowyarn.formats.avro.logical_types import (
+    register_conversions,
+    row_types,
+    underlying_types,
+    written_types,
+)
 from flowyarn.formats.avro.schema import (
     AvroSchema,
     GenericRecordAvroTypeInfo,
@@ -120,9 +125,7 @@ class AvroSerializationSchema(SerializationSchema):
         record = schema.parsed if isinstance(schema.parsed, dict) else {}
         self._names = [field["name"] for field in record.get("fields", ())]
         self._check = number_check(schema.parsed)
-
-    def _written_schema(self) -> Any:
-        return self._schema.parsed
+        self._written_schema = written_types(schema.parsed)
 
     @staticmethod
     def for_generic(schema: AvroSchema) -> AvroSerializationSchema:
@@ -167,7 +170,8 @@ class AvroSerializationSchema(SerializationSchema):
         if set(map(type, records)) != {dict}:
             records = list(map(self._to_dict, records))
         self._check(records)
-        write, schema = fastavro_library().schemaless_writer, self._written_schema()
+        register_conversions()
+        write, schema = fastavro_library().schemaless_writer, self._written_schema
         stream = io.BytesIO()
         messages = []
         for record in records:
@@ -268,11 +272,7 @@ class AvroRowSerializationSchema(AvroSerializationSchema):
         self, record_class: str | None = None, avro_schema_string: str | None = None
     ) -> None:
         super().__init__(_schema_from_arguments(record_class, avro_schema_string))
-        self._row_schema = row_types(self._schema.parsed, is_written=True)
-
-    def _written_schema(self) -> Any:
-        register_conversions()
-        return self._row_schema
+        self._written_schema = row_types(self._written_schema, is_written=True)
 
 
 def _schema_from_arguments(record_class: str | None, text: str | None) -> AvroSchema:

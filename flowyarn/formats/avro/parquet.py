@@ -14,6 +14,7 @@ from flowyarn.common.serialization import BulkWriter, BulkWriterFactory
 from flowyarn.common.typeinfo import TypeInformation, Types
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError
+from flowyarn.formats.avro.logical_types import written_types
 from flowyarn.formats.avro.schema import (
     AvroSchema,
     GenericRecordAvroTypeInfo,
@@ -100,6 +101,7 @@ class _Column:
             return
         names = [f"member{index}" for index in range(len(members))]
         kinds = [member for member in schema if member != "null"]
+        written_kinds = written_types(kinds)
         self.type = pa.struct(
             [(name, column.type) for name, column in zip(names, members, strict=True)]
         )
@@ -107,7 +109,7 @@ class _Column:
         def encode(value: Any) -> Any:
             if value is None:
                 return None
-            for name, kind, column in zip(names, kinds, members, strict=True):
+            for name, kind, column in zip(names, written_kinds, members, strict=True):
                 if _matches_schema(kind, value):
                     return {name: (column.encode or _same)(value)}
             raise TypeError(f"{value!r} does not match any type in the union {kinds}")

@@ -457,10 +457,7 @@ class _RegisteringSerializer(ConfluentRegistryAvroSerializationSchema):
         self, subject: str, schema: AvroSchema, registry: SchemaRegistry, definition: Any
     ) -> None:
         super().__init__(subject, schema, registry)
-        self._definition = AvroSchema(json.dumps(underlying_types(definition)))
-
-    def _written_schema(self) -> Any:
-        return self._definition.parsed
+        self._written_schema = AvroSchema(json.dumps(underlying_types(definition))).parsed
 
 
 class AvroRowEncoder(SerializationSchema):

@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 import datetime
+import io
 import json
 import pickle
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
+import pyarrow.parquet
+import pytest
+from fastavro import block_reader
+
+from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.formats.avro.confluent import ConfluentRegistryAvroDeserializationSchema
 from flowyarn.formats.avro.files import (
+    AvroBulkWriters,
     AvroDeserializationSchema,
     AvroInputFormat,
     AvroRowDeserializationSchema,
@@ -20,6 +28,7 @@ from flowyarn.formats.avro.files import (
     AvroSchema,
     AvroSerializationSchema,
 )
+from flowyarn.formats.parquet import AvroParquetWriters
 from flowyarn.formats.schema_registry import encode_schema_header
 from tests.fuzz.avro_formats import Schemas, container_file, encode_raw
 
@@ -65,6 +74,45 @@ def test_file_has_underlying_values(tmp_path: Path) -> None:
     stream = env.create_input(AvroInputFormat(str(tmp_path), parsed("id", "at")))
     with stream.execute_and_collect() as records:
         assert list(records) == [{"id": "", "at": 2**63 - 1}]
+
+
+#: Values of a `uuid` field, each with the string that is written.
+UUIDS = [("", ""), ("no UUID", "no UUID"), (UUID(int=1), str(UUID(int=1)))]
+
+
+@pytest.mark.parametrize(("value", "text"), UUIDS, ids=["empty", "malformed", "object"])
+def test_uuid_is_written_unchecked_to_a_message(value: Any, text: str) -> None:
+    for serializer in (
+        AvroSerializationSchema(parsed("id")),
+        AvroRowSerializationSchema(avro_schema_string=json.dumps(record("id"))),
+    ):
+        assert serializer.serialize(Row(id=value)) == encode_raw(record("id"), {"id": text})
+
+
+@pytest.mark.parametrize(("value", "text"), UUIDS, ids=["empty", "malformed", "object"])
+def test_uuid_is_written_unchecked_to_a_file_with_the_users_schema(value: Any, text: str) -> None:
+    file = io.BytesIO()
+    writer = AvroBulkWriters.for_generic_record(parsed("id")).create(
+        file, Types.PICKLED_BYTE_ARRAY()
+    )
+    for _ in range(3):
+        writer.write_rows([{"id": value}] * 20_000)  # more than one block
+    writer.finish()
+    blocks = block_reader(io.BytesIO(file.getvalue()))
+    assert json.loads(blocks.metadata["avro.schema"]) == record("id")
+    content = b"".join(block.bytes_.getvalue() for block in blocks)
+    assert content == encode_raw(record("id"), {"id": text}) * 60_000
+
+
+def test_malformed_uuid_selects_its_union_member_in_parquet() -> None:
+    fields = [{"name": "id", "type": ["long", TYPES["id"]]}]
+    schema = AvroSchema.parse_string(json.dumps({**record(), "fields": fields}))
+    file = io.BytesIO()
+    writer = AvroParquetWriters.for_generic_record(schema).create(file, Types.PICKLED_BYTE_ARRAY())
+    writer.write_rows([{"id": "no UUID"}])
+    writer.finish()
+    rows = pyarrow.parquet.read_table(io.BytesIO(file.getvalue())).to_pylist()
+    assert rows == [{"id": {"member0": None, "member1": "no UUID"}}]
 
 
 def test_row_has_the_types_of_pyflink() -> None:

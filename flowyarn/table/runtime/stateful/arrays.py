@@ -199,7 +199,8 @@ class Totals:
         best = np.full(self._count, np.iinfo(np.int64).min)
         np.maximum.at(best, groups, scores)
         is_best = scores == best[groups]
-        return np.append(rows[is_best], -1)[first_rows(groups[is_best], self._count)]
+        best_rows: Ints = np.append(rows[is_best], -1)
+        return best_rows[first_rows(groups[is_best], self._count)]
 
 
 class Prefixes:
@@ -247,7 +248,7 @@ class Prefixes:
         # Each group gets its own range of ranks, above the ranges of the preceding groups.
         bases = self._starts * len(scores)
         best = np.maximum.accumulate(ranking.argsort()[self._order] + bases) - bases
-        rows = ranking[self._in_row_order(best)]
+        rows: Ints = ranking[self._in_row_order(best)]
         return np.where(valid[rows], rows, -1)
 
     def _in_row_order(self, values: npt.NDArray[Any]) -> npt.NDArray[Any]:

@@ -63,7 +63,8 @@ def order_scores(column: pa.Array) -> Ints:
     if column.type == pa.binary() or pa.types.is_decimal(column.type):
         encoded = column.dictionary_encode(null_encoding="encode")
         ranks: Ints = numbers(pc.array_sort_indices(encoded.dictionary)).argsort()
-        return ranks.take(numbers(encoded.indices))
+        indices: Ints = numbers(encoded.indices)
+        return ranks.take(indices)
     values = numbers(column)
     return _float_scores(values) if values.dtype.kind == "f" else values.astype(np.int64)
 

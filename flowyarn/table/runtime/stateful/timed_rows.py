@@ -100,7 +100,9 @@ def places(groups: Ints, times_ms: Ints) -> npt.NDArray[np.complex128]:
 
     NumPy orders complex numbers by their real part first.
     """
-    return groups + 1j * times_ms  # SQL's timestamps are exact as floats
+    # SQL's timestamps are exact as floats.
+    pairs: npt.NDArray[np.complex128] = groups + 1j * times_ms
+    return pairs
 
 
 def picked(values: Sequence[Any], indices: Ints) -> list[Any]:

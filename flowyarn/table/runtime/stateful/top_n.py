@@ -267,7 +267,7 @@ def _best_of_batch(keys: pa.Array, groups: Ints, limit: int, latest_first: bool)
     [1, 2, 3]
     """
     tie_order = np.arange(len(keys))[:: -1 if latest_first else 1]
-    order = tie_order[numbers(pc.array_sort_indices(keys.take(column_of(tie_order))))]
+    order: Ints = tie_order[numbers(pc.array_sort_indices(keys.take(column_of(tie_order))))]
     ranks = Prefixes(groups[order]).sums(np.ones(len(keys), np.int64))
     return np.sort(order[ranks <= limit])
 

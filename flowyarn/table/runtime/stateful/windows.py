@@ -126,7 +126,10 @@ class WindowFunction(BatchFunction):
             return times_ms
         seconds, milliseconds = np.divmod(times_ms, 1000)
         local_ms = self.timeline.local_ms
-        return _each_distinct(lambda ms: local_ms(to_time(ms)), seconds * 1000) + milliseconds
+        local_times_ms: Ints = (
+            _each_distinct(lambda ms: local_ms(to_time(ms)), seconds * 1000) + milliseconds
+        )
+        return local_times_ms
 
     def results(self, closed: Iterable[Closed]) -> Iterator[RecordBatch]:
         """Emit the results of closed windows, with their last instant as the timestamp."""

@@ -16,7 +16,7 @@ port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo "$first_
 address() { echo "http://127.0.0.1:$port"; }
 
 install() {
-    need java default-jre-headless
+    need_java
     if [ -d "$programs/$product-$version" ]; then return; fi
     need mvn maven
     report "downloading $product $version (once, about 100 MB) ..."
@@ -60,12 +60,11 @@ YML
 }
 
 run() {
-    local java prefix=ES
-    java="$(dirname "$(dirname "$(readlink -f "$(command -v java)")")")"
+    local prefix=ES
     if [ "$product" = opensearch ]; then prefix=OPENSEARCH; fi
     cd "$home/data"
     exec env "HOME=$home/data" "${prefix}_PATH_CONF=$home/data/config" \
-        "${prefix}_JAVA_HOME=$java" "${prefix}_TMPDIR=$home/data/tmp" \
+        "${prefix}_JAVA_HOME=$JAVA_HOME" "${prefix}_TMPDIR=$home/data/tmp" \
         "$programs/$product-$version/bin/$product" -p "$home/data/server.pid"
 }
 

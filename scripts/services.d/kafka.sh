@@ -31,7 +31,7 @@ java=(java "${krb5[@]}" -Xms128m -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel
     -Dorg.slf4j.simpleLogger.showDateTime=true)
 
 install() {
-    need java default-jre-headless
+    need_java
     if [ -d "$lib" ]; then return; fi
     need mvn maven
     report "downloading Kafka $KAFKA_VERSION (once, 46 MB) ..."

@@ -9,7 +9,7 @@ port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 27017)}"
 address() { echo "mongodb://127.0.0.1:$port"; }
 
 install() {
-    need javac default-jdk-headless
+    need_java
     if [ -d "$lib" ]; then return; fi
     need mvn maven
     report "downloading mongo-java-server $MONGO_VERSION (once, 4 MB) ..."

@@ -8,7 +8,7 @@ port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 19081)}"
 address() { echo "http://127.0.0.1:$port/apis/ccompat/v6"; }
 
 install() {
-    need java default-jre-headless
+    need_java
     if [ -d "$lib" ]; then return; fi
     need mvn maven
     report "downloading Apicurio Registry $REGISTRY_VERSION (once, 100 MB) ..."

@@ -17,7 +17,7 @@ from typing import IO, Any, Final
 
 from deltalake import DeltaTable
 from maven import jars
-from requirements import require_java
+from requirements import java_command, require_java
 
 _VERSION: Final = "1.8.1"
 _PACKAGES: Final = (
@@ -90,7 +90,7 @@ def iceberg_jars() -> Path:
 
 def iceberg_command(program: Path) -> list[str]:
     """Return the command that runs a Java file with iceberg-data."""
-    command = ["java", "-Xmx500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    command = [java_command(), "-Xmx500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
     return [*command, "-cp", str(iceberg_jars() / "*"), str(program)]
 
 

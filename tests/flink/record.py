@@ -1,4 +1,4 @@
-"""Recording of Flink's answers for the corpus. Needs Java 17 and Maven. See README.md."""
+"""Recording of Flink's answers for the corpus. Needs Java and Maven. See README.md."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ import zlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
+
+from requirements import java_command
 
 from tests.flink.cases import DIRECTORY, answers_path, areas, read_answers, read_cases
 from tests.flink.inventory import ARTIFACTS, record_inventory
@@ -88,7 +90,7 @@ def jar_directory(release: str, extras: Sequence[str] = ()) -> Path:
 def recorder_command(release: str, extras: Sequence[str] = ()) -> list[str]:
     """Return the command that runs Recorder.java. See `jar_directory` for the arguments."""
     class_path = f"{jar_directory(release, extras)}/*"
-    return ["java", *_JAVA_OPTIONS, "-cp", class_path, str(DIRECTORY / "Recorder.java")]
+    return [java_command(), *_JAVA_OPTIONS, "-cp", class_path, str(DIRECTORY / "Recorder.java")]
 
 
 def ask_flink(release: str, requests: Sequence[object]) -> Iterator[dict[str, Any]]:

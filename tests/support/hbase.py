@@ -12,6 +12,7 @@ from uuid import uuid4
 
 from deadline import DEADLINE_S, poll
 from kazoo.client import KazooClient
+from requirements import java_command
 from services import Service, service_directory
 
 _SHELL = Path(__file__).with_name("HBaseShell.java")
@@ -39,7 +40,7 @@ class HBaseServer(Service):
 
     @cached_property
     def _shell(self) -> subprocess.Popen[str]:
-        command = ["java", f"@{self.directory}/data/java-options", str(_SHELL)]
+        command = [java_command(), f"@{self.directory}/data/java-options", str(_SHELL)]
         with (self.directory / "shell.log").open("w") as log:
             return subprocess.Popen(
                 [*command, *self.directory.glob("hbase.keytab")],

@@ -14,7 +14,8 @@ UNAVAILABLE = 3
 #: Set while a test of the `core` or `slow` suite runs.
 PYTHON_ONLY_VARIABLE = "FLOWYARN_TEST_PYTHON_ONLY"
 
-_INSTALL = Path(__file__).parents[2] / "scripts" / "install-packages"
+_SCRIPTS = Path(__file__).parents[2] / "scripts"
+_INSTALL = _SCRIPTS / "install-packages"
 _PACKAGES = {
     "chromedriver": ["chromium-driver"],
     "chromium": ["chromium", "fonts-dejavu-core"],
@@ -43,6 +44,15 @@ def require(*programs: str) -> None:
 def require_java() -> None:
     """Require a JDK, and Maven to download jars."""
     require("javac", "mvn")
+    java_command()
+
+
+def java_command() -> str:
+    """Return a `java` that can run Hadoop, Spark and Flink, or skip the test if there is none."""
+    result = subprocess.run([_SCRIPTS / "find-java"], capture_output=True, text=True)
+    skip_if_unavailable(result)
+    assert result.returncode == 0, result.stderr
+    return f"{result.stdout.strip()}/bin/java"
 
 
 def skip_if_unavailable(result: subprocess.CompletedProcess[str]) -> None:

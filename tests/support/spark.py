@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from maven import jars
-from requirements import require_java
+from requirements import java_command, require_java
 
 VERSION: Final = "3.5.5"
 _PACKAGES: Final = (
@@ -77,7 +77,7 @@ def running_spark(
         "sql.catalog.lake.cache-enabled": "false",
         **(more_settings or {}),
     }
-    command = ["java", "-Xmx1500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    command = [java_command(), "-Xmx1500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
     # Spark compiles each query. If the code cache filled up, the JVM would print warnings between
     # the results.
     command.append("-XX:ReservedCodeCacheSize=256m")

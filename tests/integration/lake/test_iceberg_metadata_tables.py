@@ -14,7 +14,7 @@ from iceberg import new_catalog
 from maven import jars
 from pyiceberg.transforms import DayTransform
 from pyiceberg.types import LongType
-from requirements import require_java
+from requirements import java_command, require_java
 
 from flowyarn.common import Row
 from flowyarn.common.time import Instant
@@ -171,7 +171,7 @@ def test_metadata_tables_equal_those_of_the_java_library(catalog: CatalogLoader)
     files = [catalog.load_table("sales", name).metadata_location for name in TABLES]
     program = str(Path(__file__).with_name("IcebergMetadata.java"))
     command = [
-        "java",
+        java_command(),
         "-cp",
         str(jars(f"iceberg-data-{_VERSION}", _PACKAGES) / "*"),
         program,

@@ -24,12 +24,12 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: .ci/requirements.txt
       - run: scripts/install --dev
         env:
-          FLOW_PYTHON: python3.11
+          FLOW_PYTHON: python
       - run: scripts/check
       - run: scripts/docs
       - run: scripts/test
@@ -40,7 +40,7 @@ jobs:
     timeout-minutes: 90
     # The suites run as root and install Debian packages. Hadoop's test nodes need mount namespaces.
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --init --privileged --shm-size=2g
     steps:
       - uses: actions/checkout@v5

@@ -76,10 +76,10 @@ def _extended_part(paths: Sequence[str]) -> Part:
 
 
 PARTS = {
-    "ci": Part([".ci/run"]),
+    "ci": Part([".ci/run"], "newest"),
     **{name: _extended_part(paths) for name, paths in EXTENDED_PATHS.items()},
     "sanitizers": Part(["scripts/test", "--suite", "sanitizers"]),
-    "newest-python": Part(["scripts/test", "--all"], "newest"),
+    "oldest-python": Part(["scripts/test", "--all"]),
 }
 
 #: The skips that no installation can avoid. Any other skip makes its part incomplete.

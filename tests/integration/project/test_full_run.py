@@ -99,13 +99,14 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
 def test_full_run_resumes_with_the_parts_that_have_not_passed(repository: Repository) -> None:
     commit = repository.commit()
     assert repository.run("ci")[0] == 0
+    assert [python for python, _, _ in repository.calls()] == ["newest"]
     exit_code, status = repository.run("--status")
     assert (exit_code, repository.calls()) == (1, [])
     assert f"ci passed {commit}" in status and "sanitizers not run never" in status
 
     assert repository.run()[0] == 0
     pythons = [python for python, _, _ in repository.calls()]
-    assert pythons == ["oldest"] * (len(PARTS) - 2) + ["newest"]
+    assert pythons == ["oldest"] * (len(PARTS) - 1)
     assert repository.run("--status")[0] == 0
 
 

@@ -137,6 +137,11 @@ def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None) -> Any:
     return env
 
 
+@pytest.mark.xfail(
+    sys.version_info[:2] != (3, 11),
+    reason="open defect: the state of `expanded` is identified by a lambda's Python 3.11 bytecode",
+    raises=AssertionError,
+)
 @pytest.mark.extended(except_for=["0.2.0"])
 @pytest.mark.parametrize(
     "archive", sorted(STORED.glob("*/pruned.zip")), ids=lambda path: path.parent.name

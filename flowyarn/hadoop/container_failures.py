@@ -20,6 +20,8 @@ FAILED_START_SUFFIX: Final = ".failed-start"
 LAST_START_FAILED: Final = "the last start failed: "
 #: The text between the cause and the remedy in the result of `task_manager_failure`.
 REMEDY_SEPARATOR: Final = ". Hint: "
+#: The error of Hadoop's libraries on a Java version that has no SecurityManager.
+JAVA_TOO_NEW: Final = "getSubject is (not supported|supported only)"
 
 _LINES_MAX: Final = 6
 _LINE_CHARS_MAX: Final = 400
@@ -72,6 +74,11 @@ _REMEDIES: Final = (
     (
         r"UnsupportedClassVersionError|Unsupported major\.minor",
         "the node's Java is too old; set {env}JAVA_HOME to a newer Java on the nodes (8 or later)",
+    ),
+    (
+        JAVA_TOO_NEW,
+        "the node's Java is too new for its Hadoop; set {env}JAVA_HOME to the Java that runs the "
+        "NodeManagers",
     ),
     (
         r"has the architecture|Exec format error|cannot execute binary file|wrong ELF class",

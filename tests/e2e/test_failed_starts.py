@@ -6,14 +6,18 @@ import ipaddress
 import re
 import shutil
 import subprocess
+import sys
+import tempfile
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import psutil
 import pytest
 from deadline import DEADLINE_S
 from hadoop import User
+from hadoop_cluster import conda
 
 SESSION = ("-d", "-jm", 1024, "-tm", 1024)
 PER_JOB = ("run", "-m", "yarn-cluster", "-yjm", 1024, "-ytm", 1024)
@@ -25,12 +29,30 @@ env = StreamExecutionEnvironment.get_execution_environment()
 env.from_collection([1]).print()
 env.execute()
 """
+START_DRIVER = """
+from flowyarn.deployment.yarn.skein_client import SkeinDriver
+from flowyarn.errors import ClusterError
+
+with SkeinDriver.start() as driver:
+    try:
+        driver.started()
+    except ClusterError as error:
+        print(error.detail, error.hint, sep="\\n")
+"""
 
 
 @pytest.fixture
 def program(user: User) -> str:
     (user.work / "one.py").write_text(PROGRAM)
     return "one.py"
+
+
+@pytest.fixture
+def java_25() -> Path:
+    """The home of a Java version that is too new for the cluster's Hadoop."""
+    if shutil.which("micromamba") is None:
+        pytest.skip("needs micromamba")
+    return conda.prefix("java-25", "openjdk=25")
 
 
 def plant(user: User, option: str, name: str, content: str) -> tuple[str, str]:
@@ -59,6 +81,25 @@ def test_missing_java_on_the_node_is_reported(user: User) -> None:
     error = error_of(user, user.yarn_session(*SESSION, f"{MASTER}JAVA_HOME=/no/java"))
     assert "/no/java/bin/java: No such file or directory" in error
     assert "Hint: set containerized.master.env.JAVA_HOME" in error
+
+
+@pytest.mark.extended
+def test_too_new_java_on_the_node_is_reported(user: User, java_25: Path) -> None:
+    # The nodes see neither the home directory nor /tmp.
+    with tempfile.TemporaryDirectory(prefix="flowyarn-", dir="/var/tmp") as home:
+        shutil.copytree(java_25, home, symlinks=True, dirs_exist_ok=True)
+        error = error_of(user, user.yarn_session(*SESSION, f"{MASTER}JAVA_HOME={home}"))
+    assert "getSubject is not supported" in error
+    assert "too new for its Hadoop; set containerized.master.env.JAVA_HOME" in error
+
+
+@pytest.mark.extended
+def test_too_new_java_on_the_client_is_reported(user: User, java_25: Path) -> None:
+    """The test starts the JVM itself, because this cluster accepts submissions over REST."""
+    environ = {**user.environ, "JAVA_HOME": str(java_25)}
+    command = [sys.executable, "-c", START_DRIVER]
+    output = subprocess.check_output(command, env=environ, text=True, timeout=DEADLINE_S)
+    assert "getSubject is not supported\nthis Java is too new for Hadoop's libraries" in output
 
 
 @pytest.mark.extended

@@ -15,6 +15,7 @@ import contextlib
 import functools
 import importlib.util
 import os
+import re
 import subprocess
 import tempfile
 import threading
@@ -39,6 +40,7 @@ from flowyarn.deployment.yarn.container_variables import (
 )
 from flowyarn.deployment.yarn.resource_manager import queue_error
 from flowyarn.errors import ClusterError, ConfigurationError, FlowyarnError
+from flowyarn.hadoop.container_failures import JAVA_TOO_NEW
 from flowyarn.hadoop.security.gssapi import GssError, copy_ticket
 from flowyarn.hadoop.security.identity import IMPERSONATION_DENIED, impersonation_error
 from flowyarn.hadoop.security.kerberos import to_authentication_error
@@ -290,19 +292,29 @@ class SkeinDriver:
                 detail=f"the command exited with status {error.returncode}",
             ) from error
         except Exception as error:
+            detail = self._log_tail() or str(error)
+            if re.search(JAVA_TOO_NEW, detail):
+                hint = (
+                    "this Java is too new for Hadoop's libraries; set JAVA_HOME to the Java that "
+                    "the `yarn` command uses (see hadoop-env.sh)"
+                )
+            else:
+                hint = (
+                    "the JVM needs Java 8 or later and a temporary directory that is not "
+                    "mounted noexec"
+                )
             raise ClusterError(
-                "the JVM that submits to YARN cannot be started",
-                detail=self._log_tail() or str(error),
-                hint="the JVM needs Java 8 or later and a temporary directory that is not "
-                "mounted noexec",
+                "the JVM that submits to YARN cannot be started", detail=detail, hint=hint
             ) from error
 
     def _log_tail(self) -> str:
+        """Return the last lines of the JVM's log, without the frames of stack traces."""
         try:
             lines = self._log.read_text(errors="replace").strip().splitlines()
         except OSError:
             return ""
-        return "\n".join(lines[-_LOG_LINES:])
+        messages = [line for line in lines if line and not line.startswith("\t")]
+        return "\n".join(messages[-_LOG_LINES:])
 
 
 def new_security() -> Any:

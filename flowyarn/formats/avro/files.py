@@ -243,7 +243,10 @@ class AvroWriterFactory(BulkWriterFactory):
 
 
 def _new_writer(stream: BinaryIO, definition: Any, codec: str, **options: Any) -> Any:
-    """Write a file's header. With a parsed `definition`, the header would have different names."""
+    """Write a file's header, and return a fastavro writer for its records.
+
+    `definition` is not parsed, because the header would then have fully qualified names.
+    """
     _require_codec(codec)
     return fastavro_library().write.Writer(stream, definition, codec=codec, **options)
 

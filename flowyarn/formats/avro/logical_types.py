@@ -128,12 +128,12 @@ def table_types(writer_schema: Any) -> Any:
 def written_types(schema: Any) -> Any:
     """Return a schema that accepts both underlying values and the objects of logical types.
 
-    Recent versions of fastavro reject a `uuid` string that is malformed. Flink writes it unchanged.
+    fastavro 1.16 rejects a `uuid` string that is malformed. Flink writes it unchanged.
     """
 
     def rename(part: Mapping[str, Any]) -> str:
         name = str(part["logicalType"])
-        return _ROW + name if (part["type"], name) == ("string", "uuid") else name
+        return _ROW + name if (part.get("type"), name) == ("string", "uuid") else name
 
     register_conversions()
     return _rewritten(schema, rename, keeps_defaults=True)

@@ -34,6 +34,19 @@ jobs:
       - run: scripts/docs
       - run: scripts/test
 
+  oldest-python:
+    name: Core suite on the oldest Python
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: scripts/test
+        env:
+          FLOW_PYTHON: python
+
   all:
     name: Servers, browser and Hadoop
     runs-on: ubuntu-24.04

@@ -24,8 +24,8 @@ from hadoop_cluster.errors import HadoopError
 
 #: The default Hadoop release.
 RELEASE = "3.4.2"
-# Older versions cannot run Hadoop 3. Java 24 and later lack the SecurityManager that it needs.
-_JAVA_OLDEST, _JAVA_NEWEST = 8, 23
+# Older versions cannot run Hadoop 3. Java 23 and later disable the SecurityManager that it needs.
+_JAVA_OLDEST, _JAVA_NEWEST = 8, 22
 _FETCH_TIMEOUT = 1800  # seconds, for 90 MB
 _ARTIFACTS = (
     "hadoop-common",

@@ -27,6 +27,7 @@ from flowyarn.table.runtime.stateful.layout import VERSION
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.functions.mini_batch import MiniBatchOperator
 from flowyarn_engine.operators.functions.runtime_context import StreamingRuntimeContext
+from flowyarn_engine.operators.functions.thread_interrupt import call_with_lock
 from flowyarn_engine.operators.operator import OperatorContext, Output
 from flowyarn_engine.operators.pacing import PENDING_WORK_MS
 from flowyarn_engine.operators.registry import implements
@@ -46,7 +47,7 @@ _CONVERTED_ROWS_MAX: Final = 128
 
 #: Held during the calls of functions without user code. Such calls release the GIL hundreds of
 #: times, so concurrent calls of many pipelines would mostly pass the GIL from core to core.
-_VECTORIZED_CALL: Final = threading.Lock()
+_VECTORIZED_CALL: Final = threading.RLock()
 
 #: Records, and the time that had been reached when they arrived.
 Arrival = tuple[RecordBatch, int]
@@ -254,8 +255,7 @@ class BatchFunctionOperator(MiniBatchOperator[BatchFunctionSpec]):
         now_ms = self.context.clock.monotonic_ms
         while True:
             started_ms = now_ms() - 1000 * time.thread_time()
-            with _VECTORIZED_CALL:
-                batch = next(batches, None)
+            batch = call_with_lock(_VECTORIZED_CALL, next, batches, None)
             self._waited_ms += max(0.0, now_ms() - 1000 * time.thread_time() - started_ms)
             if batch is None:
                 return

@@ -6,9 +6,12 @@ import ctypes
 import sys
 import threading
 import time
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypeVar
 
 from flowyarn.errors import TaskCancelled
+
+T = TypeVar("T")
 
 #: The longest wait for a new thread to begin running, in seconds.
 _START_S_MAX: Final = 5.0
@@ -16,6 +19,25 @@ _START_S_MAX: Final = 5.0
 
 class _ResetPendingFlag(BaseException):
     """Raised in the calling thread only to reset the interpreter's pending-exception flag."""
+
+
+def call_with_lock(lock: threading.RLock, function: Callable[..., T], *arguments: object) -> T:
+    """Call a function under a lock that is released wherever a cancellation interrupts the call.
+
+    `with lock` is not sufficient on Python 3.14. That version can raise `TaskCancelled` directly
+    after `__enter__`, before the statement's exception handler is active.
+
+    Args:
+        lock: An `RLock`, because only its owner can release it. The caller must not hold it.
+    """
+    try:
+        lock.acquire()
+        return function(*arguments)
+    finally:
+        try:
+            lock.release()
+        except RuntimeError:
+            pass  # the exception preceded the acquisition
 
 
 def raise_cancelled(thread_id: int) -> None:

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from flowyarn.errors import TaskCancelled
 from flowyarn.system.pause_detector import before_writing
-from flowyarn_engine.operators.functions.thread_interrupt import raise_cancelled
+from flowyarn_engine.operators.functions.thread_interrupt import call_with_lock, raise_cancelled
 
 SIGNAL: Final = signal.SIGURG
 
@@ -103,12 +103,11 @@ class ThreadGuard(CancellationGuard):
 
     def __init__(self) -> None:
         super().__init__()
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
 
     def __enter__(self) -> None:
         before_writing()  # may block, so call it before taking the lock
-        with self._lock:
-            self._enter()
+        call_with_lock(self._lock, self._enter)
 
     def __exit__(
         self,
@@ -116,8 +115,7 @@ class ThreadGuard(CancellationGuard):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        with self._lock:
-            super().__exit__(kind, error, traceback)
+        call_with_lock(self._lock, super().__exit__, kind, error, traceback)
 
     def interrupt(self, thread_id: int) -> None:
         """Raise TaskCancelled on the given thread if it is running user code of a canceled task."""

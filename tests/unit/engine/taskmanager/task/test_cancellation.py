@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 from flowyarn.errors import TaskCancelled
 from flowyarn_engine.operators.functions import thread_interrupt
@@ -197,3 +198,49 @@ def test_cancellation_interrupts_a_busy_loop_on_a_worker_thread() -> None:
     guard.cancelled = True
     guard.interrupt(thread.ident or 0)
     assert ended.wait(DEADLINE_S)
+
+
+def _is_free(lock: threading.RLock) -> bool:
+    is_acquired = lock.acquire(blocking=False)
+    if is_acquired:
+        lock.release()
+    return is_acquired
+
+
+def test_running_thread_that_is_canceled_releases_the_locks_of_the_engine() -> None:
+    def run(guard: ThreadGuard, lock: threading.RLock, has_started: threading.Event) -> None:
+        with suppress(TaskCancelled), guard:
+            has_started.set()
+            while True:
+                thread_interrupt.call_with_lock(lock, int)
+                with guard:
+                    pass
+
+    for _ in range(50):
+        guard, lock, has_started = ThreadGuard(), threading.RLock(), threading.Event()
+        thread = threading.Thread(target=run, args=(guard, lock, has_started), daemon=True)
+        thread.start()
+        assert has_started.wait(DEADLINE_S)
+        thread_interrupt.raise_cancelled(thread.ident or 0)
+        thread.join(DEADLINE_S)
+        assert not thread.is_alive() and _is_free(lock) and _is_free(guard._lock)
+
+
+def test_thread_that_is_canceled_while_it_waits_for_an_engine_lock_releases_it() -> None:
+    lock = threading.RLock()
+
+    def run() -> None:
+        with suppress(TaskCancelled):
+            thread_interrupt.call_with_lock(lock, int)
+
+    def is_waiting() -> bool:
+        frame = sys._current_frames()[thread.ident or 0]
+        return frame.f_code is thread_interrupt.call_with_lock.__code__
+
+    thread = threading.Thread(target=run, daemon=True)
+    with lock:
+        thread.start()
+        await_condition(is_waiting)
+        thread_interrupt.raise_cancelled(thread.ident or 0)
+    thread.join(DEADLINE_S)
+    assert not thread.is_alive() and _is_free(lock)

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from itertools import chain
 from sys import getsizeof
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 from flowyarn.common.types import Row
 from flowyarn.records.batch import RecordBatch, join
+from flowyarn_engine.network.elements import Batch, PackedBatch, PackedRows
+from flowyarn_engine.network.packed_rows import concatenate
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -25,18 +27,22 @@ BYTES_FULL: Final = 1024 * 1024
 #: The size of a batch is estimated from this many of its rows.
 _SAMPLES: Final = 3
 
+Buffered = TypeVar("Buffered", bound=RecordBatch | PackedRows)
+
 
 def arrow_data(batch: RecordBatch) -> pa.RecordBatch:
     """Return the columns of a batch, including the row kinds if the batch is a changelog."""
     return batch.changelog() if batch.has_changelog else batch.columns()
 
 
-def approximate_bytes(batch: RecordBatch) -> int:
+def approximate_bytes(batch: Batch) -> int:
     """Estimate the size of a batch in bytes.
 
     For a columnar batch, this is the serialized size without Arrow dictionaries. For a row batch,
     it is extrapolated from a sample of the rows.
     """
+    if not isinstance(batch, RecordBatch):
+        return len(batch.payload)
     if not batch.has_rows:
         import pyarrow as pa
 
@@ -59,7 +65,7 @@ def _size(row: Any) -> int:
     return size
 
 
-class BatchBuffer:
+class BatchBuffer(Generic[Buffered]):
     """The record batches that wait to be sent together on one channel.
 
     A watermark that follows the last record is stored separately from the batches.
@@ -68,7 +74,7 @@ class BatchBuffer:
     __slots__ = ("_batches", "_sizes", "_trailing_watermark", "bytes", "rows")
 
     def __init__(self) -> None:
-        self._batches: list[RecordBatch] = []
+        self._batches: list[Buffered] = []
         self._sizes: list[int] = []
         self._trailing_watermark: int | None = None
         #: The number of buffered records.
@@ -79,7 +85,7 @@ class BatchBuffer:
     def __bool__(self) -> bool:
         return bool(self._batches) or self._trailing_watermark is not None
 
-    def add(self, batch: RecordBatch, rows_max: float, size: int = 0) -> bool:
+    def add(self, batch: Buffered, rows_max: float, size: int = 0) -> bool:
         """Append a batch, and return whether the buffer is now full and should be sent.
 
         The buffer also counts as full if another row batch of the same length would not fit. Of
@@ -95,7 +101,7 @@ class BatchBuffer:
             by_offset = {} if self._trailing_watermark is None else {0: self._trailing_watermark}
             by_offset.update(batch.watermarks)
             self._trailing_watermark = by_offset.pop(count, None)
-            batch = batch.with_watermarks(tuple(by_offset.items()))
+            batch = cast(Buffered, batch.with_watermarks(tuple(by_offset.items())))
         self._batches.append(batch)
         size = size or approximate_bytes(batch)
         self._sizes.append(size)
@@ -109,7 +115,7 @@ class BatchBuffer:
         """Set the watermark that follows the buffered records and is sent with them."""
         self._trailing_watermark = timestamp_ms
 
-    def take(self) -> tuple[list[RecordBatch], int | None]:
+    def take(self) -> tuple[list[Buffered], int | None]:
         """Remove and return the merged batches and the trailing watermark."""
         batches, sizes, watermark = self._batches, self._sizes, self._trailing_watermark
         self._batches, self._sizes = [], []
@@ -118,7 +124,7 @@ class BatchBuffer:
         return (batches if len(batches) < 2 else merge(batches, sizes)), watermark
 
 
-def merge(batches: list[RecordBatch], sizes: list[int]) -> list[RecordBatch]:
+def merge(batches: list[Buffered], sizes: list[int]) -> list[Buffered]:
     """Merge adjacent compatible batches, preserving record order.
 
     Large columnar batches are not merged, because the copy is not worthwhile.
@@ -126,22 +132,28 @@ def merge(batches: list[RecordBatch], sizes: list[int]) -> list[RecordBatch]:
     Args:
         sizes: The result of `approximate_bytes` for each batch.
     """
-    merged: list[RecordBatch] = []
-    run: list[RecordBatch] = []
+    runs: list[list[Any]] = []
     after_large = False
     for batch, size in zip(batches, sizes, strict=True):
         large = not batch.has_rows and 2 * size >= BYTES_FULL
-        if run and (large or after_large or not can_merge(run[0], batch)):
-            merged.append(join(run))
-            run = []
-        run.append(batch)
+        if not runs or large or after_large or not can_merge(runs[-1][0], batch):
+            runs.append([])
+        runs[-1].append(batch)
         after_large = large
-    merged.append(join(run))
+    merged: list[Any] = [
+        concatenate(run) if type(run[0]) is PackedRows else join(run) for run in runs
+    ]
     return merged
 
 
-def can_merge(first: RecordBatch, second: RecordBatch) -> bool:
-    """Return whether `join` can concatenate two batches."""
+def can_merge(first: Batch, second: Batch) -> bool:
+    """Return whether two batches have the same form, so that they can be concatenated."""
+    if isinstance(first, PackedRows):
+        return isinstance(second, PackedRows) and first.has_form_of(second)
+    if isinstance(first, PackedBatch):
+        return isinstance(second, PackedBatch) and first.has_form_of(second)
+    if not isinstance(second, RecordBatch):
+        return False
     if first.has_rows != second.has_rows or (first.keys is None) != (second.keys is None):
         return False
     if first.type_info is not second.type_info and first.type_info != second.type_info:

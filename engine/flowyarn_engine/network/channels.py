@@ -17,7 +17,7 @@ from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network.batch_buffer import approximate_bytes
 from flowyarn_engine.network.buffer_debloater import BufferDebloater
-from flowyarn_engine.network.elements import Batch, Element, PackedBatch
+from flowyarn_engine.network.elements import Batch, Element
 
 #: The maximum number of rows queued in a channel between two subtasks of the same slot. This is one
 #: full batch, so the rows are still in the CPU cache when they are consumed. More rows would
@@ -245,8 +245,8 @@ class StoredChannel(InputChannel, Protocol):
 class LocalChannel:
     """An in-process channel: a queue between two subtasks in the same slot.
 
-    It implements both `Sink` (for the producer) and `InputChannel` (for the consumer). Batches are
-    passed without encoding. Each end is used by its own subtask's thread.
+    It implements both `Sink` (for the producer) and `InputChannel` (for the consumer). Elements are
+    passed unchanged. Each end is used by its own subtask's thread.
 
     Args:
         bytes_max: The limit on queued bytes, which applies in addition to `LOCAL_ROWS_MAX`. One
@@ -289,7 +289,7 @@ class LocalChannel:
             size = outgoing.size or approximate_bytes(element)
             records = len(element)
             rows = records if element.has_rows else 0
-        elif isinstance(element, PackedBatch):
+        elif isinstance(element, Batch):
             records, size = element.length, len(element.payload)
         with self._lock:
             self._queue.append((element, records, rows, size))

@@ -19,7 +19,8 @@ flag is set. Every part except the last is a multiple of 8 bytes:
     buffers (flag): A count and the sizes as int64, then the buffers, each padded to 8 bytes.
     data: A pickle, an Arrow IPC message, or (flag DICTIONARIES) part of an Arrow IPC stream.
 
-A PACKED frame has only the watermarks, followed by the payload of a `PackedBatch`.
+A PACKED frame has only the watermarks, followed by the payload of a `PackedBatch` or (flag PICKLED)
+of `PackedRows`.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ from flowyarn_engine.network.elements import (
     EndOfData,
     EndOfInput,
     PackedBatch,
+    PackedRows,
     StreamStatus,
     Watermark,
 )
@@ -115,7 +117,8 @@ DICTIONARIES: Final = 16
 STREAM_BEGINS: Final = 32
 NUMBERS: Final = 64
 ROW_KINDS: Final = 128  # the last column contains the row kinds
-PRIVATE: Final = 16  # in ROWS: the records share no mutable objects (see `RecordBatch.private`)
+PRIVATE: Final = 16  # for rows: the records share no mutable objects (see `RecordBatch.private`)
+PICKLED: Final = 32  # in PACKED: the payload consists of pickled Python records
 SET: Final = 1  # means "idle" in a STATUS frame, "drain" in END and "stop" in BARRIER
 DRAIN: Final = 2  # in BARRIER: the job is drained
 WHOLE: Final = 4  # in BARRIER: the snapshot must be complete, not incremental
@@ -182,6 +185,7 @@ class Encoder:
         frames = self._encode_type(element)
         if isinstance(element, PackedBatch):
             self._encode_schema(element.schema, frames)
+        if not isinstance(element, RecordBatch):
             return [*frames, encode_packed(element)]
         if element.key_numbers is not None and element.key_numbers.key_index is not self._index:
             self._index = element.key_numbers.key_index
@@ -323,12 +327,13 @@ def encode_columns(batch: RecordBatch) -> Frame:
     return _checked(frame(COLUMNS, *parts, message, flags=flags, count=len(batch)))
 
 
-def encode_packed(batch: PackedBatch) -> Frame:
+def encode_packed(batch: PackedBatch | PackedRows) -> Frame:
     """Encode a packed batch as one frame, which does not include the schema."""
-    flags, payload = (
-        ROW_KINDS * batch.has_changelog | TIMESTAMPS * batch.has_timestamps,
-        batch.payload,
-    )
+    flags, payload = TIMESTAMPS * batch.has_timestamps, batch.payload
+    if isinstance(batch, PackedRows):
+        flags |= PICKLED | KEYS * batch.has_keys | PRIVATE * batch.private
+    else:
+        flags |= ROW_KINDS * batch.has_changelog
     if batch.watermarks:
         flags, payload = flags | MARKS, _encode_watermarks(batch.watermarks) + payload
     return Frame(PACKED, flags, batch.length, (payload,), len(payload))
@@ -427,9 +432,7 @@ class Decoder:
         if kind == COLUMNS:
             return self._columns(flags, count, memoryview(payload))
         if kind == PACKED:
-            _, watermarks, view = _decode_metadata(flags & MARKS, count, memoryview(payload))
-            form = self._schema, self._type, bool(flags & ROW_KINDS), bool(flags & TIMESTAMPS)
-            return PackedBatch(*form, count, view, watermarks)
+            return self._packed(flags, count, memoryview(payload))
         if kind == SCHEMA:
             import pyarrow as pa
 
@@ -442,6 +445,15 @@ class Decoder:
             self._index = _Index()
             return None
         return decode_control(kind, flags, memoryview(payload))
+
+    def _packed(self, flags: int, count: int, view: memoryview) -> PackedBatch | PackedRows:
+        _, watermarks, view = _decode_metadata(flags & MARKS, count, view)
+        has_timestamps = bool(flags & TIMESTAMPS)
+        if flags & PICKLED:
+            row_form = self._type, bool(flags & KEYS), has_timestamps, bool(flags & PRIVATE)
+            return PackedRows(*row_form, count, view, watermarks)
+        form = self._schema, self._type, bool(flags & ROW_KINDS), has_timestamps
+        return PackedBatch(*form, count, view, watermarks)
 
     def _rows(self, flags: int, count: int, view: memoryview) -> RecordBatch:
         timestamps, watermarks, view = _decode_metadata(flags, count, view)

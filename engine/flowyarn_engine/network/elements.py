@@ -12,7 +12,7 @@ This module is independent of sockets and encodings.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING, ClassVar, Protocol, TypeVar
+from typing import TYPE_CHECKING, ClassVar, Protocol, TypeVar, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -55,6 +55,39 @@ class PackedBatch(Struct, frozen=True):
             and self.has_timestamps == other.has_timestamps
             and (self.type_info is other.type_info or self.type_info == other.type_info)
             and self.schema.equals(other.schema)
+        )
+
+
+class PackedRows(Struct, frozen=True):
+    """Pickled Python records, which the consumer decodes together with those of other channels.
+
+    packed_rows.py describes the payload. The other attributes describe the unpacked `RecordBatch`.
+    """
+
+    has_rows: ClassVar[bool] = True
+
+    type_info: TypeInformation | None
+    has_keys: bool
+    has_timestamps: bool
+    private: bool
+    length: int
+    payload: bytes | memoryview
+    watermarks: Watermarks
+
+    def __len__(self) -> int:
+        return self.length
+
+    def with_watermarks(self, watermarks: Watermarks) -> PackedRows:
+        """Return the same records with other watermarks."""
+        return replace(self, watermarks=watermarks)
+
+    def has_form_of(self, other: PackedRows) -> bool:
+        """Return whether the two batches can be concatenated."""
+        return (
+            self.has_keys == other.has_keys
+            and self.has_timestamps == other.has_timestamps
+            and self.private == other.private
+            and (self.type_info is other.type_info or self.type_info == other.type_info)
         )
 
 
@@ -110,15 +143,15 @@ class EndOfInput(Struct, frozen=True):
 
 
 ControlElement = Watermark | StreamStatus | Barrier | EndOfData | EndOfInput
-Batch = RecordBatch | PackedBatch
+Batch = RecordBatch | PackedBatch | PackedRows
 Element = Batch | ControlElement
 
-B = TypeVar("B", RecordBatch, PackedBatch)
+B = TypeVar("B", bound=Batch)
 
 
 def followed_by(batch: B, timestamp_ms: int) -> B:
     """Return a batch with a further watermark after its last record."""
-    return batch.with_watermarks((*batch.watermarks, (len(batch), timestamp_ms)))
+    return cast(B, batch.with_watermarks((*batch.watermarks, (len(batch), timestamp_ms))))
 
 
 class InputGate(Protocol):

@@ -1,7 +1,8 @@
 """The result partition of one output edge: a partitioner and a buffer per channel.
 
 A wide exchange collects small batches before it partitions them, because partitioning has a cost
-for each channel that receives records. A buffered batch is sent in these cases:
+for each channel that receives records. It can buffer rows as bytes (see packed_rows.py). A buffered
+batch is sent in these cases:
 
 - The batch is full (see batch_buffer.py). Several full batches may be sent together.
 - The edge's buffer timeout has expired. All channels share one deadline.
@@ -16,11 +17,11 @@ Only the task's thread may use a partition, except for the callbacks from channe
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 from math import inf
 from threading import RLock
-from typing import Final
+from typing import Final, cast
 
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.system.clock import Clock
@@ -31,10 +32,12 @@ from flowyarn_engine.network.elements import (
     ControlElement,
     Element,
     PackedBatch,
+    PackedRows,
     Watermark,
     followed_by,
 )
-from flowyarn_engine.network.partitioner import BroadcastPartitioner, Partitioner
+from flowyarn_engine.network.packed_rows import pack_rows, should_pack
+from flowyarn_engine.network.partitioner import BroadcastPartitioner, Partitioner, Share
 from flowyarn_engine.network.width import VERY_WIDE_CHANNELS, WIDE_CHANNELS
 
 #: Full batches of rows are held back until they total this many rows, and are then sent in one
@@ -55,6 +58,13 @@ SPREAD_ROWS: Final = 16
 #: `COLLECTED_BYTES_MAX`. The key is the batch's `has_rows`.
 COLLECTED_ROWS: Final = {True: 64, False: 256}
 COLLECTED_BYTES_MAX: Final = 8 << 20
+
+#: Rows should stay in the CPU cache until they are packed, so fewer bytes of them are collected.
+#: The limit is 8 KiB times the number of channels, but at least 2 MiB.
+_ROW_BYTES_PER_CHANNEL, _ROW_BYTES_MIN = 8 << 10, 2 << 20
+
+#: The batch length from which rows are packed, and the largest estimated size of such a row.
+_PACKED_ROWS_MIN, _PACKED_ROW_BYTES_MAX = 256, 16 << 10
 
 #: A channel can receive this many records of a batch by chance, without a hot key.
 _CHANCE_ROWS: Final = 6
@@ -130,11 +140,14 @@ class ChannelResultPartition:
         # once.
         broadcasts = isinstance(partitioner, BroadcastPartitioner)
         self._groups = [self.channels] if broadcasts else [[channel] for channel in self.channels]
+        self._buffers: list[BatchBuffer[RecordBatch | PackedRows]]
         self._buffers = [BatchBuffer() for _ in self._groups]
         self._is_wide = num_channels >= WIDE_CHANNELS
-        self._packs = num_channels > VERY_WIDE_CHANNELS
+        self._packs_columns = num_channels > VERY_WIDE_CHANNELS
         #: The records and watermarks that are not partitioned yet.
-        self._collected = BatchBuffer()
+        self._collected: BatchBuffer[RecordBatch] = BatchBuffer()
+        row_bytes = max(_ROW_BYTES_MIN, _ROW_BYTES_PER_CHANNEL * len(self._groups))
+        self._row_bytes_max = min(row_bytes, COLLECTED_BYTES_MAX)
         #: For each buffer, the number of rows that its channels may still be holding back in order
         #: to send them in one write with later rows.
         self._held_rows = [0] * len(self._groups)
@@ -165,7 +178,8 @@ class ChannelResultPartition:
             self._distribute(batch)
         else:
             collected.add(batch, ROWS_MAX)
-            if collected.rows >= enough_rows or collected.bytes >= COLLECTED_BYTES_MAX:
+            enough_bytes = self._row_bytes_max if batch.has_rows else COLLECTED_BYTES_MAX
+            if collected.rows >= enough_rows or collected.bytes >= enough_bytes:
                 self._distribute_collected()
         if self._report_expiry_ms is None and (self._rows_max < ROWS_MAX or self._is_wide):
             self._report_expiry_ms = self._now_ms() + BACKPRESSURE_EXPIRY_MS
@@ -300,8 +314,8 @@ class ChannelResultPartition:
             return
         due_ms, awaits_idle = self._due_ms, self.awaits_idle
         batches, watermark = self._collected.take()
-        if watermark is not None and batches and self._packs and not batches[-1].has_rows:
-            # Packed batches are not buffered, so the watermark cannot be added to them later.
+        if watermark is not None and self._packs_columns and batches and not batches[-1].has_rows:
+            # Packed columns are not buffered, so the watermark cannot be added to them later.
             batches[-1], watermark = followed_by(batches[-1], watermark), None
         for batch in batches:
             self._distribute(batch)
@@ -319,14 +333,17 @@ class ChannelResultPartition:
         # Estimating the size of each share would cost more than the share's few records.
         is_scattered = self._is_wide and len(batch) < COLLECTED_ROWS[False] * len(shares)
         row_bytes = approximate_bytes(batch) // len(batch) if is_scattered else 0
+        if is_scattered and self._should_pack(batch, shares, row_bytes):
+            shares = [(group, pack_rows(cast(RecordBatch, share))) for group, share in shares]
         largest_rows = 0
         for group, share in shares:
             if (rows := len(share)) > largest_rows:
                 largest_rows = rows
             self._recent_rows[group] += rows
+            size = len(share.payload) if isinstance(share, PackedRows) else row_bytes * rows
             if isinstance(share, PackedBatch):
                 self._send_packed(group, share)
-            elif self._buffers[group].add(share, self._rows_max, row_bytes * rows):
+            elif self._buffers[group].add(share, self._rows_max, size):
                 self._send_full(group, share.has_rows)
             else:
                 self._waiting.add(group)
@@ -334,6 +351,13 @@ class ChannelResultPartition:
             self._update_spread(len(batch), largest_rows)
         if batch.watermarks and len(shares) < len(self._groups):
             self._watermark_other_channels({group for group, _ in shares}, batch.watermarks[-1][1])
+
+    def _should_pack(self, batch: RecordBatch, shares: Sequence[Share], row_bytes: int) -> bool:
+        """Return whether the shares of a batch should be buffered as packed rows."""
+        if not batch.has_rows or len(shares) < 2 or row_bytes > _PACKED_ROW_BYTES_MAX:
+            return False
+        # A small batch is usually sent at once. It is packed only to join earlier batches.
+        return (len(batch) >= _PACKED_ROWS_MIN or bool(self._waiting)) and should_pack(batch)
 
     def _update_spread(self, rows: int, largest_rows: int) -> None:
         """Size further batches so that no consumer receives more than twice its requested size.

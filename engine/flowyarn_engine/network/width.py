@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-#: From this width, watermarks wait for the next flush, and consumers merge all small batches.
+#: From this width, watermarks wait for the next flush, rows are packed, and consumers merge all
+#: small batches.
 WIDE_CHANNELS: Final = 8
 
 #: Above this width, a partition flushes less often, small columnar batches are packed, and

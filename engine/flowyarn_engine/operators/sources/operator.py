@@ -148,7 +148,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         self._schedule: WatermarkSchedule | None = None
         self._pacer = SourcePacer(context)
         self._is_paced = False
-        self._collected = BatchBuffer()
+        self._collected: BatchBuffer[RecordBatch] = BatchBuffer()
         #: The monotonic time at which collected records are emitted even if the reader has more.
         self._collected_until_ms = 0.0
         #: Whether the reader has returned records since the last burst ended.

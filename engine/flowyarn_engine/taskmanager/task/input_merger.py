@@ -7,7 +7,8 @@ from typing import Any
 
 from flowyarn.records.batch import RecordBatch, join
 from flowyarn_engine.network.batch_buffer import can_merge
-from flowyarn_engine.network.elements import Batch, PackedBatch, followed_by
+from flowyarn_engine.network.elements import Batch, PackedBatch, PackedRows, followed_by
+from flowyarn_engine.network.packed_rows import concatenate, unpack_rows
 
 
 class InputMerger:
@@ -34,7 +35,7 @@ class InputMerger:
             index = max(0, len(groups) - 1)
         else:
             index = max(self._group_of_watermark, self._group_of_channel.get(channel, 0))
-        while index < len(groups) and not _have_same_form(groups[index][0], batch):
+        while index < len(groups) and not can_merge(groups[index][0], batch):
             index += 1
         if index == len(groups):
             groups.append([])
@@ -55,11 +56,7 @@ class InputMerger:
                 from flowyarn_engine.network.packed_batch import unpack
 
                 yield unpack(group)
+            elif type(group[0]) is PackedRows:
+                yield unpack_rows(concatenate(group))
             else:
                 yield join(group)
-
-
-def _have_same_form(first: Batch, second: Batch) -> bool:
-    if isinstance(first, PackedBatch):
-        return isinstance(second, PackedBatch) and first.has_form_of(second)
-    return isinstance(second, RecordBatch) and can_merge(first, second)

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import random
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -15,8 +16,16 @@ from flowyarn.system.clock import ManualClock
 from flowyarn_engine.network.batch_buffer import ROWS_FULL
 from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.channels import Outgoing, ignore
-from flowyarn_engine.network.elements import Barrier, Element, EndOfInput, PackedBatch, Watermark
+from flowyarn_engine.network.elements import (
+    Barrier,
+    Element,
+    EndOfInput,
+    PackedBatch,
+    PackedRows,
+    Watermark,
+)
 from flowyarn_engine.network.packed_batch import unpack
+from flowyarn_engine.network.packed_rows import unpack_rows
 from flowyarn_engine.network.partitioner import create_partitioner
 from flowyarn_engine.network.result_partition import (
     BACKPRESSURE_EXPIRY_MS,
@@ -44,6 +53,8 @@ class FakeSink:
     def send(self, outgoing: Outgoing) -> bool:
         self.bytes_out += 100
         element = outgoing.element
+        if isinstance(element, PackedRows):
+            element = unpack_rows(element)
         self.sent.append(unpack([element]) if isinstance(element, PackedBatch) else element)
         if not outgoing.more:
             self.flush()
@@ -335,6 +346,38 @@ def test_wide_partition_writes_a_burst_and_its_watermarks_once_per_channel() -> 
     fixture.partition.pass_on()
     assert [(len(sink.sent), sink.written) for sink in fixture.sinks] == [(1, 1)] * 32
     assert {flattened(sink.sent)[-1] for sink in fixture.sinks} == {Watermark(39)}
+
+
+class Payment:
+    def __init__(self, number: int) -> None:
+        self.number, self.text = number, f"{number:500}"
+
+
+@pytest.mark.parametrize("channels", [128, 512, 2048])
+def test_wide_partition_buffers_most_rows_as_bytes(channels: int) -> None:
+    fixture, alive = Fixture(channels).attach(), weakref.WeakSet[Payment]()
+    assert fixture.partition.batch_rows() == ROWS_MAX
+    for start in range(0, 60_000, 1_000):
+        batch = rows(*map(Payment, range(start, start + 1_000)))
+        alive.update(batch.rows())
+        fixture.partition.emit(batch)
+        assert len(alive) <= 16_000
+    assert not any(sink.sent for sink in fixture.sinks)
+    fixture.partition.flush()
+    for channel, sink in enumerate(fixture.sinks):
+        [payments] = sink.records()
+        assert [payment.number for payment in payments] == [*range(channel, 60_000, channels)]
+
+
+def test_object_that_all_rows_contain_is_sent_once_per_frame() -> None:
+    fixture, rules = Fixture(128).attach(), {"limits": [[number] for number in range(1_000)]}
+    assert fixture.partition.batch_rows() == ROWS_MAX
+    for _ in range(60):
+        fixture.partition.emit(rows(*[(number, rules) for number in range(1_000)]))
+    fixture.partition.flush()
+    for sink in fixture.sinks:
+        [records] = sink.records()
+        assert len({id(record[1]) for record in records}) == 1
 
 
 def test_idle_task_flushes_once_per_period() -> None:

@@ -189,6 +189,7 @@ def _resolve_checkpoint_paths(graph: JobGraph) -> None:
     if configuration.get(options.ALLOW_CHANGED_FILTERS):
         graph.changed_filters = ON_ANY_INPUT
     graph.allow_unmatched_retractions = configuration.get(options.ALLOW_UNMATCHED_RETRACTIONS)
+    graph.assume_unchanged_queries = configuration.get(options.ASSUME_UNCHANGED_QUERIES)
     if restore_path:
         graph.savepoint_path = absolute(restore_path)
         graph.allow_non_restored_state = configuration.get(options.IGNORE_UNCLAIMED_STATE)

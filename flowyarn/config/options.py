@@ -488,6 +488,13 @@ ALLOW_UNMATCHED_RETRACTIONS: ConfigOption[bool] = _option(
     "result of an existing GROUP BY. The new operator receives retractions of rows that it has "
     "never seen, so its results can stay wrong permanently.",
 )
+ASSUME_UNCHANGED_QUERIES: ConfigOption[bool] = _option(
+    "execution.state-recovery.assume-unchanged-queries", _BOOLEAN, False,
+    description="Whether a restore on another minor version of Python assumes that the job's SQL "
+    "queries are unchanged. State that depends on a lambda needs this option, because it is "
+    "identified by the lambda's bytecode. If a query has changed, its results can be wrong. The "
+    "option has no effect if the same minor version wrote the savepoint.",
+)
 RESNAPSHOT: ConfigOption[bool] = _option(
     "execution.resnapshot", _BOOLEAN, False,
     description="Whether to rebuild the job's Iceberg and Delta upsert tables from a new snapshot "

@@ -115,6 +115,10 @@ class PartitionerSpec(Struct, frozen=True):
 _ids = itertools.count(1)
 
 
+class LambdaDigest(str):
+    """A digest that depends on the bytecode of a lambda, and thus on the Python version."""
+
+
 class FilterPath(Struct, frozen=True):
     """The filters that the rows of a SQL query pass after they leave a source or stateful operator.
 

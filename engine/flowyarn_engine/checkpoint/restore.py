@@ -38,7 +38,7 @@ class Restore:
         self._checkpoint_id = metadata.checkpoint_id
         self._directory = directory
         self._placements: dict[str, list[TaskStateAssignment]] = {}
-        match = match_state(metadata.operators, graph)
+        match = match_state(metadata.operators, graph, metadata.python_version)
         match.check(graph)
         matched = self.operators = match.restored
         self._rewired = match.rewired

@@ -21,7 +21,12 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from flowyarn.config.options import DISTINCT_BUCKET, TABLE_DISTINCT_BUCKETS, TABLE_DISTINCT_SPLIT
+from flowyarn.config.options import (
+    ASSUME_UNCHANGED_QUERIES,
+    DISTINCT_BUCKET,
+    TABLE_DISTINCT_BUCKETS,
+    TABLE_DISTINCT_SPLIT,
+)
 from flowyarn.errors import StateError
 from flowyarn.system.text import printable
 from flowyarn_engine.checkpoint.filter_changes import (
@@ -30,6 +35,7 @@ from flowyarn_engine.checkpoint.filter_changes import (
     have_same_filters,
 )
 from flowyarn_engine.checkpoint.metadata_pb2 import OperatorMetadata
+from flowyarn_engine.checkpoint.python_upgrade import are_lambdas_recompiled, with_current_digests
 from flowyarn_engine.graph.job_graph_pb2 import (
     ON_ANY_INPUT,
     ON_NO_INPUT,
@@ -62,7 +68,7 @@ _ALLOW_FILTERS: Final = (
 )
 _SAME_NAME: Final = (
     "Operators with the same name differ in their inputs, columns, parameters, functions, table "
-    "options or time zone. A lambda counts as another function on another Python version"
+    "options or time zone"
 )
 _RESTART: Final = "run the statement from the beginning of its input, without the savepoint"
 #: A relation -> the queries with it that had wrong results in 0.1.0, and how to keep their state.
@@ -88,6 +94,7 @@ class StateMatch(Struct, frozen=True):
         refiltered: The changed filters of restored operators and of the consumers of queries.
         unmatched: The new operators that would receive retractions of rows from before the restore.
         old_relations: The relations of the SQL operators that version 0.1.0 has saved.
+        other_python: The Python version of the checkpoint, if it may be the cause of a mismatch.
     """
 
     restored: dict[str, OperatorMetadata]
@@ -98,6 +105,7 @@ class StateMatch(Struct, frozen=True):
     refiltered: list[FilterChange]
     unmatched: list[OperatorDescriptor]
     old_relations: set[str]
+    other_python: str
 
     def lines(self) -> list[str]:
         """Return a line for each state that is kept, new or dropped."""
@@ -140,6 +148,7 @@ class StateMatch(Struct, frozen=True):
                     f"computed wrong results: {_RESTART}, or {rewrite} to keep the old behavior "
                     "and the state"
                 )
+            _explain_python(error, self.other_python)
             raise
 
     def _check(self, graph: JobGraph) -> None:
@@ -219,7 +228,9 @@ class StateMatch(Struct, frozen=True):
         return f"set {TABLE_DISTINCT_SPLIT.key} to true" if was_split else ""
 
 
-def match_state(saved: Sequence[OperatorMetadata], graph: JobGraph) -> StateMatch:
+def match_state(
+    saved: Sequence[OperatorMetadata], graph: JobGraph, python_version: str = ""
+) -> StateMatch:
     """Match the operators of a checkpoint with the operators of a job.
 
     The kind (the type of operator) is compared because IDs can collide. Without a uid, an ID
@@ -227,14 +238,24 @@ def match_state(saved: Sequence[OperatorMetadata], graph: JobGraph) -> StateMatc
     State that was written from a table into a savepoint has no kind and matches any operator with
     its ID.
 
+    Args:
+        python_version: The Python version that wrote the checkpoint, if it is known.
+
     Raises:
         StateError: If the state of SQL operators can be assigned in several ways.
     """
     operators = [operator for vertex in graph.vertices for operator in vertex.operators]
+    other_python = python_version if are_lambdas_recompiled(python_version, graph) else ""
+    if other_python and graph.assume_unchanged_queries:
+        saved, other_python = with_current_digests(saved, graph), ""
     matcher = _Matcher(saved, operators)
     has_paths = any(operator.identity.has_paths for operator in saved)
     is_changed = _identities(saved, has_paths) != _identities(operators, has_paths)
-    matcher.match(by_meaning=is_changed)
+    try:
+        matcher.match(by_meaning=is_changed)
+    except StateError as error:
+        _explain_python(error, other_python)
+        raise
     restored = matcher.restored
     # In a changed query, the ID of a stateless operator can belong to another statement.
     by_position = {
@@ -269,7 +290,18 @@ def match_state(saved: Sequence[OperatorMetadata], graph: JobGraph) -> StateMatc
             and any(edge.operator_id in retracting for edge in operator.identity.inputs)
         ],
         old_relations=set() if has_paths else set(map(_relation, saved)),
+        other_python=other_python,
     )
+
+
+def _explain_python(error: StateError, other_python: str) -> None:
+    """Add the remedy for recompiled lambdas, unless `other_python` is empty."""
+    if other_python:
+        error.hint = (
+            f"the checkpoint is from Python {other_python}, which compiles lambdas differently. If "
+            f"no query has changed, set {ASSUME_UNCHANGED_QUERIES.key} to true. Otherwise, "
+            f"{error.hint}"
+        )
 
 
 def expected_state(graph: JobGraph) -> list[OperatorMetadata]:

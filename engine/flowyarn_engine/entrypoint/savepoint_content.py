@@ -146,7 +146,7 @@ def preview_restore(graph: JobGraph, path: str) -> StateMatch | None:
         content = find_savepoint(path)[1]
     except FlowyarnError:
         return None
-    return match_state(content.operators, graph)
+    return match_state(content.operators, graph, content.python_version)
 
 
 def preview_upgrade(graph: JobGraph, running: JobGraph) -> StateMatch:
@@ -155,7 +155,7 @@ def preview_upgrade(graph: JobGraph, running: JobGraph) -> StateMatch:
     Raises:
         StateError: If the match is ambiguous.
     """
-    return match_state(expected_state(running), graph)
+    return match_state(expected_state(running), graph, running.environment.python_version)
 
 
 def check_classes(graph: JobGraph) -> None:

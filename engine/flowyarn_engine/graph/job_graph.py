@@ -27,6 +27,7 @@ from flowyarn.datastream.operator_specs import (
     SourceSpec,
 )
 from flowyarn.datastream.transformations import (
+    LambdaDigest,
     OperatorTransformation,
     PartitionerKind,
     SideOutputTransformation,
@@ -47,7 +48,7 @@ from flowyarn_engine.graph.pipelines import number_pipelines
 from flowyarn_engine.graph.plan import job_plan
 from flowyarn_engine.graph.resnapshot import mirror_specs
 from flowyarn_engine.graph.source_groups import grouped_specs
-from flowyarn_engine.graph.state_identities import state_identities
+from flowyarn_engine.graph.state_identities import has_lambda, lambda_queries, state_identities
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
@@ -118,6 +119,7 @@ class _Builder(Struct, dict=True):
             configuration=dict(self.stream_graph.configuration),
             coordinator_libraries_mib=_coordinator_libraries_mib(self.stream_graph),
             auto_parallelism=self.stream_graph.settings.auto_parallelism,
+            lambda_queries=lambda_queries(self.stream_graph),
         )
         if graph.batch:
             graph.pipelined_reason = _pipelined_reason(self.stream_graph.nodes)
@@ -163,6 +165,7 @@ class _Builder(Struct, dict=True):
             _estimate_input(vertex, head.transformation.spec)
         for operator in chain.operators:
             node, transformation = operator.node, operator.node.transformation
+            meaning = transformation.state_meaning
             vertex.operators.add(
                 id=ids[node.id],
                 uid=transformation.uid or "",
@@ -174,6 +177,8 @@ class _Builder(Struct, dict=True):
                 has_coordinator=_has_coordinator(transformation.spec),
                 description=transformation.description or "",
                 identity=identities.get(node.id),
+                meaning_has_lambda=isinstance(meaning and meaning.digest, LambdaDigest),
+                filters_have_lambda=bool(meaning and has_lambda(meaning.filters, meaning.paths)),
                 writes_directly=_writes_directly(transformation.spec),
             )
             if isinstance(transformation.spec, CollectSpec):

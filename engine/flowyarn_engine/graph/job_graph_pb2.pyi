@@ -36,7 +36,7 @@ ON_ANY_INPUT: ChangedFilters
 ON_NO_INPUT: ChangedFilters
 
 class OperatorDescriptor(_message.Message):
-    __slots__ = ("id", "uid", "name", "kind", "blob", "parent", "parent_tag", "has_coordinator", "description", "identity", "writes_directly")
+    __slots__ = ("id", "uid", "name", "kind", "blob", "parent", "parent_tag", "has_coordinator", "description", "identity", "writes_directly", "meaning_has_lambda", "filters_have_lambda")
     ID_FIELD_NUMBER: _ClassVar[int]
     UID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -48,6 +48,8 @@ class OperatorDescriptor(_message.Message):
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     WRITES_DIRECTLY_FIELD_NUMBER: _ClassVar[int]
+    MEANING_HAS_LAMBDA_FIELD_NUMBER: _ClassVar[int]
+    FILTERS_HAVE_LAMBDA_FIELD_NUMBER: _ClassVar[int]
     id: str
     uid: str
     name: str
@@ -59,7 +61,9 @@ class OperatorDescriptor(_message.Message):
     description: str
     identity: StateIdentity
     writes_directly: bool
-    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., blob: _Optional[str] = ..., parent: _Optional[int] = ..., parent_tag: _Optional[str] = ..., has_coordinator: bool = ..., description: _Optional[str] = ..., identity: _Optional[_Union[StateIdentity, _Mapping]] = ..., writes_directly: bool = ...) -> None: ...
+    meaning_has_lambda: bool
+    filters_have_lambda: bool
+    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., blob: _Optional[str] = ..., parent: _Optional[int] = ..., parent_tag: _Optional[str] = ..., has_coordinator: bool = ..., description: _Optional[str] = ..., identity: _Optional[_Union[StateIdentity, _Mapping]] = ..., writes_directly: bool = ..., meaning_has_lambda: bool = ..., filters_have_lambda: bool = ...) -> None: ...
 
 class StateIdentity(_message.Message):
     __slots__ = ("meaning", "label", "filters", "sinks", "outputs", "inputs", "is_sink", "left_filters", "right_filters", "has_paths", "paths", "results", "emits_updates", "needs_history", "is_transient")
@@ -240,7 +244,7 @@ class Environment(_message.Message):
     def __init__(self, digest: _Optional[str] = ..., python_files: _Optional[_Iterable[str]] = ..., archives: _Optional[_Iterable[str]] = ..., requirements: _Optional[str] = ..., python_executable: _Optional[str] = ..., local_paths: _Optional[_Iterable[str]] = ..., working_directory: _Optional[str] = ..., stored: _Optional[_Mapping[str, str]] = ..., settings: _Optional[str] = ..., classes: _Optional[_Mapping[str, str]] = ..., program: _Optional[str] = ..., python_version: _Optional[str] = ..., packages_directory: _Optional[str] = ..., archives_directory: _Optional[str] = ..., variables: _Optional[bytes] = ...) -> None: ...
 
 class JobGraph(_message.Message):
-    __slots__ = ("format_version", "job_id", "name", "vertices", "edges", "batch", "configuration", "environment", "cached_files", "plan_json", "blobs", "owner", "savepoint_path", "allow_non_restored_state", "cancel_on_client_exit", "changed_filters", "allow_unmatched_retractions", "coordinator_libraries_mib", "auto_parallelism", "pipelined_reason", "shuffle_directory")
+    __slots__ = ("format_version", "job_id", "name", "vertices", "edges", "batch", "configuration", "environment", "cached_files", "plan_json", "blobs", "owner", "savepoint_path", "allow_non_restored_state", "cancel_on_client_exit", "changed_filters", "allow_unmatched_retractions", "coordinator_libraries_mib", "auto_parallelism", "pipelined_reason", "shuffle_directory", "assume_unchanged_queries", "lambda_queries")
     class ConfigurationEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -269,6 +273,8 @@ class JobGraph(_message.Message):
     AUTO_PARALLELISM_FIELD_NUMBER: _ClassVar[int]
     PIPELINED_REASON_FIELD_NUMBER: _ClassVar[int]
     SHUFFLE_DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    ASSUME_UNCHANGED_QUERIES_FIELD_NUMBER: _ClassVar[int]
+    LAMBDA_QUERIES_FIELD_NUMBER: _ClassVar[int]
     format_version: int
     job_id: str
     name: str
@@ -290,4 +296,6 @@ class JobGraph(_message.Message):
     auto_parallelism: bool
     pipelined_reason: str
     shuffle_directory: str
-    def __init__(self, format_version: _Optional[int] = ..., job_id: _Optional[str] = ..., name: _Optional[str] = ..., vertices: _Optional[_Iterable[_Union[JobVertex, _Mapping]]] = ..., edges: _Optional[_Iterable[_Union[JobEdge, _Mapping]]] = ..., batch: bool = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[CachedFile, _Mapping]]] = ..., plan_json: _Optional[str] = ..., blobs: _Optional[_Iterable[str]] = ..., owner: _Optional[str] = ..., savepoint_path: _Optional[str] = ..., allow_non_restored_state: bool = ..., cancel_on_client_exit: bool = ..., changed_filters: _Optional[_Union[ChangedFilters, str]] = ..., allow_unmatched_retractions: bool = ..., coordinator_libraries_mib: _Optional[int] = ..., auto_parallelism: bool = ..., pipelined_reason: _Optional[str] = ..., shuffle_directory: _Optional[str] = ...) -> None: ...
+    assume_unchanged_queries: bool
+    lambda_queries: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, format_version: _Optional[int] = ..., job_id: _Optional[str] = ..., name: _Optional[str] = ..., vertices: _Optional[_Iterable[_Union[JobVertex, _Mapping]]] = ..., edges: _Optional[_Iterable[_Union[JobEdge, _Mapping]]] = ..., batch: bool = ..., configuration: _Optional[_Mapping[str, str]] = ..., environment: _Optional[_Union[Environment, _Mapping]] = ..., cached_files: _Optional[_Iterable[_Union[CachedFile, _Mapping]]] = ..., plan_json: _Optional[str] = ..., blobs: _Optional[_Iterable[str]] = ..., owner: _Optional[str] = ..., savepoint_path: _Optional[str] = ..., allow_non_restored_state: bool = ..., cancel_on_client_exit: bool = ..., changed_filters: _Optional[_Union[ChangedFilters, str]] = ..., allow_unmatched_retractions: bool = ..., coordinator_libraries_mib: _Optional[int] = ..., auto_parallelism: bool = ..., pipelined_reason: _Optional[str] = ..., shuffle_directory: _Optional[str] = ..., assume_unchanged_queries: bool = ..., lambda_queries: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import structs
 
-from flowyarn.datastream.transformations import FilterPath, Transformation, walk
+from flowyarn.datastream.transformations import FilterPath, LambdaDigest, Transformation, walk
 from flowyarn_engine.graph import job_graph_pb2 as pb
 from flowyarn_engine.graph.job_graph_pb2 import QueryResult, StateIdentity, StateInput
 from flowyarn_engine.graph.stream_graph import StreamGraph
@@ -60,6 +60,21 @@ def state_identities(graph: StreamGraph, ids: Mapping[int, str]) -> dict[int, St
                 is_transient=meaning.is_transient,
             )
     return identities
+
+
+def lambda_queries(graph: StreamGraph) -> list[str]:
+    """Return the digests of the queries that depend on the bytecode of a lambda."""
+    return [
+        step.query_digest
+        for step in walk(list(graph.pipeline.sinks))
+        if step.query_digest and has_lambda(step.query_digest, step.query_paths)
+    ]
+
+
+def has_lambda(digest: str, paths: Iterable[FilterPath]) -> bool:
+    """Return whether a digest or any of the paths depends on the bytecode of a lambda."""
+    parts = [part for path in paths for part in (path.origin, path.columns, *path.filters)]
+    return any(isinstance(part, LambdaDigest) for part in (digest, *parts))
 
 
 def _downstream(steps: Sequence[Transformation]) -> tuple[dict[int, set[str]], dict[int, _Queries]]:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from flowyarn.config.options import DISTINCT_BUCKET
-from flowyarn.datastream.transformations import FilterPath, StateMeaning
+from flowyarn.datastream.transformations import FilterPath, LambdaDigest, StateMeaning
 from flowyarn.datastream.transformations import walk as walk_transformations
 from flowyarn.records.data_types import DataType, RowField
 from flowyarn.table import connectors
@@ -486,16 +486,25 @@ def _is_row_wise(relation: Relation) -> bool:
 
 
 def digest(*parts: object) -> str:
-    """Return a digest of plain values that is equal in every process."""
-    return hashlib.sha256(_canonical(parts).encode()).hexdigest()[:32]
+    """Return a digest of plain values that is equal in every process.
+
+    The result is a `LambdaDigest` if the values contain one.
+    """
+    lambdas: list[LambdaDigest] = []
+    result = hashlib.sha256(_canonical(parts, lambdas).encode()).hexdigest()[:32]
+    return LambdaDigest(result) if lambdas else result
 
 
-def _canonical(value: object) -> str:
+def _canonical(value: object, lambdas: list[LambdaDigest]) -> str:
+    """Return a value as a string, and append each `LambdaDigest` in it to `lambdas`."""
     if isinstance(value, list | tuple):
-        return f"[{','.join(map(_canonical, value))}]"
+        return f"[{','.join([_canonical(item, lambdas) for item in value])}]"
     if isinstance(value, set | frozenset | dict):
         items = value.items() if isinstance(value, dict) else value
-        return f"{{{','.join(sorted(map(_canonical, items)))}}}"
+        return f"{{{','.join(sorted([_canonical(item, lambdas) for item in items]))}}}"
+    if isinstance(value, LambdaDigest):
+        lambdas.append(value)
+        value = str(value)
     return f"{type(value).__name__} {str(value)!r}"
 
 
@@ -538,4 +547,4 @@ def _function(wrapper: Any) -> object:
     if name != "<lambda>" or code is None:
         return name
     constants = [constant for constant in code.co_consts if not isinstance(constant, type(code))]
-    return code.co_code.hex(), code.co_names, constants
+    return LambdaDigest(code.co_code.hex()), code.co_names, constants

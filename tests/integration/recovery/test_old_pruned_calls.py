@@ -104,7 +104,12 @@ def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None) -> Any:
 
     options = {"execution.checkpointing.interval": "300 ms"}
     if savepoint is not None:
-        options = {"execution.state-recovery.path": str(savepoint)}
+        # The state of `expanded` is identified by a lambda's bytecode. On Python 3.11, which wrote
+        # the savepoints, the second option has no effect.
+        options = {
+            "execution.state-recovery.path": str(savepoint),
+            "execution.state-recovery.assume-unchanged-queries": "true",
+        }
     env = StreamExecutionEnvironment.get_execution_environment(Configuration(options))
     t_env = StreamTableEnvironment.create(env.set_parallelism(1))
     varies: dict[str, Any] = {"result_type": "BIGINT", "deterministic": False}
@@ -137,11 +142,6 @@ def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None) -> Any:
     return env
 
 
-@pytest.mark.xfail(
-    sys.version_info[:2] != (3, 11),
-    reason="open defect: the state of `expanded` is identified by a lambda's Python 3.11 bytecode",
-    raises=AssertionError,
-)
 @pytest.mark.extended(except_for=["0.2.0"])
 @pytest.mark.parametrize(
     "archive", sorted(STORED.glob("*/pruned.zip")), ids=lambda path: path.parent.name
@@ -154,7 +154,15 @@ def test_restored_queries_keep_all_state_and_report_no_change(
     add_input(range(CUT, ROWS))
     queries, savepoint = queries_of(archive.parent.name), tmp_path / "savepoint"
     env = build(queries, savepoint)
-    match = preview_restore(graph_of(env), str(savepoint))
+    graph = graph_of(env)
+    if sys.version_info[:2] != (3, 11):
+        rejected = preview_restore(graph, str(savepoint))
+        assert rejected is not None
+        with pytest.raises(StateError, match="not in the program") as error:
+            rejected.check(graph)
+        assert "assume-unchanged-queries" in str(error.value.hint)
+        graph.assume_unchanged_queries = True
+    match = preview_restore(graph, str(savepoint))
     assert match and {line.split("  ")[0] for line in match.lines()} == {"kept"}
     env.execute()
     assert results() == {

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import io
+import logging
 import pickle
 from collections.abc import Sequence
 from functools import cached_property
@@ -22,6 +23,8 @@ from flowyarn.table.runtime.evaluation.user_functions import UserFunctions
 
 if TYPE_CHECKING:
     from flowyarn.datastream.runtime_context import RuntimeContext
+
+_log = logging.getLogger(__name__)
 
 #: The result of an `Attempt` for a row that does not satisfy the condition.
 REJECTED: Final = ""
@@ -96,6 +99,7 @@ class Recheck:
     def __init__(self, attempts: Sequence[Attempt]) -> None:
         self._attempts = {attempt.filter_id: attempt for attempt in attempts}
         self._opened: list[Attempt] = []
+        self._has_warned = False
 
     def is_deterministic(self) -> bool:
         """Return True, so that the rows are not stored for their retractions."""
@@ -116,6 +120,12 @@ class Recheck:
             filter_id, _, arguments = word.partition(":")
             attempt = self._attempts.get(filter_id)
             if attempt is None:  # the row has never passed a filter that an upgrade has replaced
+                if not self._has_warned:
+                    self._has_warned = True
+                    _log.warning(
+                        "Discarding restored rows for which a filter raised an error, because the "
+                        "query's filters or the Python version of their lambdas have changed"
+                    )
                 return False
             if attempt not in self._opened:
                 attempt.open(self._context)

@@ -159,8 +159,8 @@ def test_rejection_explains_why_operators_with_one_name_differ() -> None:
             checked(job({"s": COUNT.format("")}), job({"s": new}))
         return str(error.value.detail)
 
-    assert "another Python version" in detail("SELECT k, MAX(v) FROM a GROUP BY k")
-    assert "Python" not in detail("SELECT v, COUNT(*) FROM a GROUP BY v")
+    assert "same name differ" in detail("SELECT k, MAX(v) FROM a GROUP BY k")
+    assert "same name differ" not in detail("SELECT v, COUNT(*) FROM a GROUP BY v")
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ built byte by byte, because flowyarn's own clients would be too well behaved.
 
 from __future__ import annotations
 
+import gc
 import os
 import pickle
 import socket
@@ -38,6 +39,7 @@ def as_other_user(function: Callable[..., T], *arguments: Any) -> T:
     read_end, write_end = os.pipe()
     pid = os.fork()
     if pid == 0:
+        gc.disable()  # the finalizers of earlier tests' garbage can wait for the parent's threads
         code = 1
         try:
             os.close(read_end)

@@ -80,6 +80,11 @@ PARTS = {
     **{name: _extended_part(paths) for name, paths in EXTENDED_PATHS.items()},
     "sanitizers": Part(["scripts/test", "--suite", "sanitizers"]),
     "oldest-python": Part(["scripts/test", "--all"]),
+    # CI expects this restore to fail on the newest Python, but the defect must block a release.
+    "newest-python": Part(
+        ["scripts/test", "--runxfail", "tests/integration/recovery/test_old_pruned_calls.py"],
+        "newest",
+    ),
 }
 
 #: The skips that no installation can avoid. Any other skip makes its part incomplete.

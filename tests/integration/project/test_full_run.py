@@ -106,7 +106,7 @@ def test_full_run_resumes_with_the_parts_that_have_not_passed(repository: Reposi
 
     assert repository.run()[0] == 0
     pythons = [python for python, _, _ in repository.calls()]
-    assert pythons == ["oldest"] * (len(PARTS) - 1)
+    assert pythons == ["oldest"] * (len(PARTS) - 2) + ["newest"]
     assert repository.run("--status")[0] == 0
 
 

@@ -92,7 +92,7 @@ def queries_of(version: str) -> dict[str, tuple[str, Any]]:
     return QUERIES if version == "0.1.0" else QUERIES | PENDING
 
 
-def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None) -> Any:
+def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None, assume: bool = False) -> Any:
     """Return the job's environment. Without a savepoint, it is unbounded and async calls hang."""
 
     async def awaited(n: int) -> int:
@@ -104,12 +104,9 @@ def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None) -> Any:
 
     options = {"execution.checkpointing.interval": "300 ms"}
     if savepoint is not None:
-        # The state of `expanded` is identified by a lambda's bytecode. On Python 3.11, which wrote
-        # the savepoints, the second option has no effect.
-        options = {
-            "execution.state-recovery.path": str(savepoint),
-            "execution.state-recovery.assume-unchanged-queries": "true",
-        }
+        options = {"execution.state-recovery.path": str(savepoint)}
+    if assume:
+        options["execution.state-recovery.assume-unchanged-queries"] = "true"
     env = StreamExecutionEnvironment.get_execution_environment(Configuration(options))
     t_env = StreamTableEnvironment.create(env.set_parallelism(1))
     varies: dict[str, Any] = {"result_type": "BIGINT", "deterministic": False}
@@ -142,6 +139,11 @@ def build(queries: dict[str, tuple[str, Any]], savepoint: Path | None) -> Any:
     return env
 
 
+@pytest.mark.xfail(
+    sys.version_info[:2] != (3, 11),
+    reason="open defect: the state of `expanded` is identified by a lambda's Python 3.11 bytecode",
+    raises=AssertionError,
+)
 @pytest.mark.extended(except_for=["0.2.0"])
 @pytest.mark.parametrize(
     "archive", sorted(STORED.glob("*/pruned.zip")), ids=lambda path: path.parent.name
@@ -150,18 +152,28 @@ def test_restored_queries_keep_all_state_and_report_no_change(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
+    check_restore(archive, assume=False)
+
+
+@pytest.mark.extended(except_for=["0.2.0"])
+@pytest.mark.parametrize(
+    "archive", sorted(STORED.glob("*/pruned.zip")), ids=lambda path: path.parent.name
+)
+def test_queries_that_are_assumed_unchanged_restore_on_any_python(
+    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    check_restore(archive, assume=True)
+
+
+def check_restore(archive: Path, assume: bool) -> None:
+    """Restore a stored savepoint in the working directory, and check the state and the results."""
     shutil.unpack_archive(archive)
     add_input(range(CUT, ROWS))
-    queries, savepoint = queries_of(archive.parent.name), tmp_path / "savepoint"
-    env = build(queries, savepoint)
+    queries, savepoint = queries_of(archive.parent.name), Path.cwd() / "savepoint"
+    env = build(queries, savepoint, assume)
     graph = graph_of(env)
-    if sys.version_info[:2] != (3, 11):
-        rejected = preview_restore(graph, str(savepoint))
-        assert rejected is not None
-        with pytest.raises(StateError, match="not in the program") as error:
-            rejected.check(graph)
-        assert "assume-unchanged-queries" in str(error.value.hint)
-        graph.assume_unchanged_queries = True
+    graph.assume_unchanged_queries = assume
     match = preview_restore(graph, str(savepoint))
     assert match and {line.split("  ")[0] for line in match.lines()} == {"kept"}
     env.execute()

@@ -115,6 +115,25 @@ def test_new_child_process_may_use_twice_the_resident_limit(
     assert is_reported(170)
 
 
+def test_child_that_starts_during_a_check_is_not_charged_to_the_neighbor(
+    forked_slot: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [child] = descendants(forked_slot["a"])
+    resident_mib = {forked_slot["a"]: 300, -1: 300}
+
+    def size(pid: int, _: int) -> int:
+        mib = resident_mib.get(pid, 0)
+        if pid == child:  # it has no memory at the first reading, and its parent's afterward
+            resident_mib[child] = 300
+        return mib << 20
+
+    monkeypatch.setattr(process_memory, "_size", size)
+    monkeypatch.setattr(process_memory, "RESIDENT_AGE_S", 0)
+    slots = forked_slot | {"neighbor": -1}
+    assert "neighbor" not in dict(SlotsMemory(slots, 900 << 20, 2).over_their_share())
+    assert dict(SlotsMemory(slots, 900 << 20, 2).over_their_share()).keys() == {"a"}
+
+
 def test_child_processes_count_before_the_second_check_of_yarn() -> None:
     assert 0 < process_memory.RESIDENT_AGE_S <= process_memory.VIRTUAL_AGE_S < 3 - MEMORY_WATCH_S
 

@@ -6,6 +6,7 @@ data files. The package is imported when a table is opened.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -42,6 +43,10 @@ _CLEAN_UP: Final = "delta.enableExpiredLogCleanup"
 #: because a commit reads all versions since the last log checkpoint. The interval of 10 versions
 #: matches Spark, whereas `deltalake` defaults to 100.
 _NEW: Final = {CHECKPOINT_INTERVAL: "10", _CLEAN_UP: "true", COMPACTION.key: "true"}
+#: The color codes that `deltalake` puts before the nested causes of an error.
+_COLOR: Final = re.compile(r"\x1b\[\d+m")
+#: The errors for a file in an encryption zone, whose wording depends on the `deltalake` version.
+_ENCRYPTED: Final = re.compile("UnknownCryptoProtocolVersion|is in an HDFS encryption zone")
 
 
 def check_installed() -> None:
@@ -78,12 +83,12 @@ def translated(operation: str, path: str, error_class: type[FlowyarnError]) -> I
             hint="a table is created when the first job writes to it",
         ) from error
     except (exceptions.DeltaError, OSError) as error:
-        is_encrypted = "UnknownCryptoProtocolVersion" in str(error)
+        detail = _COLOR.sub("", str(error))
         raise error_class(
             f"{operation} the Delta table {path} failed",
-            detail=str(error),
+            detail=detail,
             hint="deltalake cannot access encryption zones; use another directory, or Iceberg"
-            if is_encrypted
+            if _ENCRYPTED.search(detail)
             else None,
         ) from error
 

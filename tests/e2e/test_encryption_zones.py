@@ -105,7 +105,7 @@ run("INSERT INTO t VALUES (1)").wait()
 """.replace("hdfs://", company.hadoop.default_fs)
     result = company.alice.run(sys.executable, "-c", program)  # this environment has deltalake
     assert "deltalake cannot access encryption zones" in result.stderr, result.stderr
-    assert r"\x1b" not in result.stderr, "the message contains color codes"
+    assert "[31m" not in result.stderr, "the message contains color codes"
 
 
 def test_kms_token_is_renewed_by_yarn_and_replaced_with_a_keytab(company: Company) -> None:

@@ -43,9 +43,9 @@ _CLEAN_UP: Final = "delta.enableExpiredLogCleanup"
 #: because a commit reads all versions since the last log checkpoint. The interval of 10 versions
 #: matches Spark, whereas `deltalake` defaults to 100.
 _NEW: Final = {CHECKPOINT_INTERVAL: "10", _CLEAN_UP: "true", COMPACTION.key: "true"}
-#: The color codes that `deltalake` puts before the nested causes of an error.
+#: The ANSI color codes in `deltalake` error messages.
 _COLOR: Final = re.compile(r"\x1b\[\d+m")
-#: The errors for a file in an encryption zone, whose wording depends on the `deltalake` version.
+#: Matches the error for a file in an encryption zone. Its wording differs between versions.
 _ENCRYPTED: Final = re.compile("UnknownCryptoProtocolVersion|is in an HDFS encryption zone")
 
 

@@ -441,8 +441,17 @@ def lose_packets(host: Host, *others: Host, fraction: float) -> Fault:
 
 
 def drop_connections(*connections: Connection) -> Fault:
-    """Drop all packets of the connections, like a firewall that has evicted them."""
+    """Drop all packets of the connections, like a firewall that has evicted them.
+
+    A firewall would admit a new connection between the same ports, but these rules would not. The
+    ports are therefore reserved, so that the kernel assigns other ones.
+    """
     ends = [*connections, *(connection.reversed() for connection in connections)]
+    for end in ends:
+        if end.host.is_up:
+            with end.host.entered():
+                reserved = Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
+                reserved.write_text(",".join([*reserved.read_text().split(), str(end.port)]))
     return _filter((end.peer, f"{_sent_by(end)} drop") for end in ends)
 
 

@@ -8,7 +8,7 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -93,15 +93,18 @@ def test_dropped_connection_does_not_affect_new_ones(network: Network) -> None:
             assert is_silent(accepted)
 
 
-def test_new_connection_avoids_the_port_of_a_dropped_one(network: Network) -> None:
+@pytest.mark.parametrize("fault", [hosts.drop_connections, hosts.reset])
+def test_new_connection_avoids_the_port_of_a_broken_connection(
+    network: Network, fault: Callable[..., hosts.Fault]
+) -> None:
     a, b = network["a"], network["b"]
     with b.entered(), socket.create_server((b.address, 0)) as server, a.entered():
         with socket.create_connection(server.getsockname(), DEADLINE_S) as client:
             port = client.getsockname()[1]
-            hosts.drop_connections(*a.connections_to(b))
+            fault(*a.connections_to(b))
             # Closing with a reset frees the port at once.
             client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        # Linux tries the first port of this range first.
+        # Without the reservation, Linux would choose `port` from this range.
         Path("/proc/sys/net/ipv4/ip_local_port_range").write_text(f"{port} {port + 1}")
         with socket.create_connection(server.getsockname(), DEADLINE_S) as client:
             assert client.getsockname()[1] == port + 1

@@ -441,17 +441,9 @@ def lose_packets(host: Host, *others: Host, fraction: float) -> Fault:
 
 
 def drop_connections(*connections: Connection) -> Fault:
-    """Drop all packets of the connections, like a firewall that has evicted them.
-
-    A firewall would admit a new connection between the same ports, but these rules would not. The
-    ports are therefore reserved, so that the kernel assigns other ones.
-    """
+    """Drop all packets of the connections, like a firewall that has evicted them."""
+    _reserve_ports(connections)
     ends = [*connections, *(connection.reversed() for connection in connections)]
-    for end in ends:
-        if end.host.is_up:
-            with end.host.entered():
-                reserved = Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
-                reserved.write_text(",".join([*reserved.read_text().split(), str(end.port)]))
     return _filter((end.peer, f"{_sent_by(end)} drop") for end in ends)
 
 
@@ -460,6 +452,7 @@ def reset(*connections: Connection, both_ends: bool = False) -> Fault:
 
     Unless `both_ends` is set, the peer receives nothing on the connection until the fault ends.
     """
+    _reserve_ports(connections)
     ends = [*connections, *(connection.reversed() for connection in connections if both_ends)]
     rules = [(end.peer, f"{_sent_by(end)} tcp flags & rst == 0") for end in ends]
     rules = [(host, f"{match} reject with tcp reset") for host, match in rules]
@@ -478,6 +471,18 @@ def delay(host: Host, *others: Host, delay_s: float) -> Fault:
 
 def _both_ways(host: Host, others: Sequence[Host]) -> list[tuple[Host, Host]]:
     return [(host, other) for other in others] + [(other, host) for other in others]
+
+
+def _reserve_ports(connections: Sequence[Connection]) -> None:
+    """Keep the kernel from assigning the connections' ports again, until their host reboots.
+
+    A rule for one connection would otherwise also match a new connection between the same ports.
+    """
+    for end in [*connections, *(connection.reversed() for connection in connections)]:
+        if end.host.is_up:
+            with end.host.entered():
+                reserved = Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
+                reserved.write_text(",".join([*reserved.read_text().split(), str(end.port)]))
 
 
 def _sent_by(end: Connection) -> str:

@@ -19,7 +19,12 @@ from flowyarn.common.serialization import BulkWriter, BulkWriterFactory
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
-from flowyarn.formats.avro.logical_types import table_types, underlying_types, written_types
+from flowyarn.formats.avro.logical_types import (
+    public_type_names,
+    table_types,
+    underlying_types,
+    written_types,
+)
 from flowyarn.formats.avro.messages import (
     AvroDeserializationSchema,
     AvroRowDeserializationSchema,
@@ -268,8 +273,9 @@ class _AvroWriter(BulkWriter):
         records = [row.as_dict(True) if isinstance(row, Row) else row for row in rows]
         self._check(records)
         write = self._writer.write
-        for record in records:
-            write(record)
+        with public_type_names():
+            for record in records:
+                write(record)
         self._stream.write(self._take_blocks())
 
     def finish(self) -> None:

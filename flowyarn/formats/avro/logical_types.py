@@ -11,7 +11,8 @@ from __future__ import annotations
 import datetime
 import functools
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
@@ -158,6 +159,22 @@ def row_types(schema: Any, *, is_written: bool = False) -> Any:
 
     register_conversions()
     return _rewritten(schema, rename, keeps_defaults=True)
+
+
+@contextmanager
+def public_type_names() -> Iterator[None]:
+    """Remove the `_ROW` prefix from the logical types in a `ValueError` from fastavro's writer."""
+    try:
+        yield
+    except ValueError as error:
+        key = "'logicalType': '"
+        # For a union, the cause explains why the value matches none of the members.
+        for raised in filter(None, (error, error.__cause__)):
+            raised.args = tuple(
+                part.replace(key + _ROW, key) if isinstance(part, str) else part
+                for part in raised.args
+            )
+        raise
 
 
 def with_unit(value: Any, schema: Mapping[str, Any], reader_schema: Any = None) -> Any:

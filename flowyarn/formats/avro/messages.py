@@ -16,6 +16,7 @@ from flowyarn.common.typeinfo import ListTypeInfo, RowTypeInfo, TypeInformation,
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.formats.avro.logical_types import (
+    public_type_names,
     register_conversions,
     row_types,
     underlying_types,
@@ -174,12 +175,13 @@ class AvroSerializationSchema(SerializationSchema):
         write, schema = fastavro_library().schemaless_writer, self._written_schema
         stream = io.BytesIO()
         messages = []
-        for record in records:
-            stream.write(header)
-            write(stream, schema, record)
-            messages.append(stream.getvalue())
-            stream.seek(0)
-            stream.truncate()
+        with public_type_names():
+            for record in records:
+                stream.write(header)
+                write(stream, schema, record)
+                messages.append(stream.getvalue())
+                stream.seek(0)
+                stream.truncate()
         return messages
 
     def _to_dict(self, element: Any) -> Any:

@@ -6,6 +6,7 @@ import datetime
 import io
 import json
 import pickle
+import traceback
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -113,6 +114,23 @@ def test_malformed_uuid_selects_its_union_member_in_parquet() -> None:
     writer.finish()
     rows = pyarrow.parquet.read_table(io.BytesIO(file.getvalue())).to_pylist()
     assert rows == [{"id": {"member0": None, "member1": "no UUID"}}]
+
+
+@pytest.mark.parametrize("name", ["id", "at"])
+def test_union_error_shows_the_users_logical_type(name: str) -> None:
+    text = json.dumps({**record(), "fields": [{"name": "value", "type": ["null", TYPES[name]]}]})
+    schema = AvroSchema.parse_string(text)
+    writer = AvroBulkWriters.for_generic_record(schema).create(
+        io.BytesIO(), Types.PICKLED_BYTE_ARRAY()
+    )
+    for write in (
+        AvroSerializationSchema(schema).serialize_all,
+        AvroRowSerializationSchema(avro_schema_string=text).serialize_all,
+        writer.write_rows,
+    ):
+        with pytest.raises(ValueError, match=TYPES[name]["logicalType"]) as error:
+            write([Row(value=[])])
+        assert "flowyarn-row-" not in "".join(traceback.format_exception(error.value))
 
 
 def test_row_has_the_types_of_pyflink() -> None:

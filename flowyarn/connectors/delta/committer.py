@@ -146,7 +146,9 @@ class DeltaCommitter(Committer):
         """
         if RETENTION not in self._table.metadata().configuration:
             return list(files)
-        return not_committed(files, set(self._table.file_uris()))
+        with log.translated("reading", self._path, OutputError):
+            current_paths = set(self._table.file_uris())
+        return not_committed(files, current_paths)
 
     def _add(self, files: Sequence[DataFile], commit: CommitProperties) -> None:
         from deltalake.transaction import AddAction

@@ -161,13 +161,11 @@ class Versions(TableHistory):
 
     def _commit_start(self, table: DeltaTable) -> bytes:
         """Return the start of the loaded version's commit file, or b"" if the file is missing."""
+        path = log.commit_path(self._path, table.version())
         try:
-            return fs.read_range(self._commit_path(table.version()), 0, _COMMIT_START_BYTES)
+            return fs.read_range(path, 0, _COMMIT_START_BYTES)
         except MissingInputError:
             return b""
-
-    def _commit_path(self, version: int) -> str:
-        return fs.join(self._path, log.LOG_DIRECTORY, f"{version:020}.json")
 
     def _open(self) -> DeltaTable:
         self._table = None
@@ -232,7 +230,7 @@ class Versions(TableHistory):
         if isinstance(version, int):
             return version - 1
         just_before = log.point_in_time(version) - timedelta(milliseconds=1)
-        previous_version = log.version_at(log.open_table(self._path), just_before)
+        previous_version = log.version_at(log.open_table(self._path), self._path, just_before)
         return -1 if previous_version is None else previous_version
 
     def _snapshot_splits(self, table: DeltaTable) -> list[LakeSplit]:
@@ -286,8 +284,9 @@ class Versions(TableHistory):
         if not self._filter or self._physical_names.items() - log.physical_names(table).items():
             return set()
         try:
-            uris = table.file_uris(file_pruning_predicate=self._filter)
-        except (DeltaError, ValueError) as error:  # pruning is only an optimization
+            selected = set(table.file_uris(file_pruning_predicate=self._filter))
+            return set(map(_plain, set(table.file_uris()) - selected))
+        except (DeltaError, OSError, ValueError) as error:  # pruning is only an optimization
             logger.info(
                 "Cannot prune files; reading all files table=%s filter=%s %s",
                 self._path,
@@ -295,11 +294,10 @@ class Versions(TableHistory):
                 error,
             )
             return set()
-        return set(map(_plain, set(table.file_uris()) - set(uris)))
 
     def _added(self, table: DeltaTable, version: int) -> list[LakeSplit]:
         """Return the splits for the files that a version added."""
-        path = self._commit_path(version)
+        path = log.commit_path(self._path, version)
         with fs.open_input(path) as file, fs.reading(path):
             actions = [json.loads(line) for line in file.read().splitlines() if line.strip()]
         changes = [entry for entry in actions if "add" in entry or "remove" in entry]

@@ -1,7 +1,8 @@
 """Helpers that open, create and inspect Delta tables, and translate `deltalake` errors.
 
 The `deltalake` package reads and writes the transaction log, while flowyarn reads and writes the
-data files. The package is imported when a table is opened.
+data files. The package is imported when a table is opened. An open `DeltaTable` reads the log again
+to list its files, history or transaction IDs. Wrap these calls in `translated`.
 """
 
 from __future__ import annotations
@@ -112,7 +113,7 @@ def open_table(path: str, version: int | str | None = None) -> DeltaTable:
         if not isinstance(version, str):
             return DeltaTable(path, version=version)
         table = DeltaTable(path)
-        number = version_at(table, point_in_time(version))
+        number = version_at(table, path, point_in_time(version))
         if number is None:
             raise InputError(
                 f"the Delta table {path} had no version at {version}",
@@ -122,11 +123,32 @@ def open_table(path: str, version: int | str | None = None) -> DeltaTable:
         return table
 
 
-def version_at(table: DeltaTable, moment: datetime) -> int | None:
-    """Return the last version committed at or before `moment`, or None if there is none."""
-    moment_ms = moment.timestamp() * 1000
-    versions = [commit["version"] for commit in table.history() if commit["timestamp"] <= moment_ms]
-    return max(versions, default=None)
+def commit_path(path: str, version: int) -> str:
+    """Return the path of a version's commit file in the table at `path`."""
+    return fs.join(path, LOG_DIRECTORY, f"{version:020}.json")
+
+
+def version_at(table: DeltaTable, path: str, moment: datetime) -> int | None:
+    """Return the last version committed at or before `moment`, or None if there is none.
+
+    A writer need not record the commit time. The commit file's modification time then replaces it.
+
+    Raises:
+        InputError: If the log is unreadable or has no commit files.
+    """
+    with translated("reading", path, InputError):
+        recorded_ms = {commit["version"]: commit.get("timestamp") for commit in table.history()}
+    if not recorded_ms:  # `deltalake` raises no error if the log directory is missing
+        raise InputError(
+            f"the commit times of the Delta table {path} are unknown",
+            detail=f"the directory {LOG_DIRECTORY} is missing or has no commits",
+            hint="if the table still exists, select a version by its number",
+        )
+    for version in sorted(recorded_ms, reverse=True):
+        commit_ms = recorded_ms[version] or fs.modification_time_ms(commit_path(path, version))
+        if commit_ms <= moment.timestamp() * 1000:
+            return int(version)
+    return None
 
 
 def point_in_time(text: str) -> datetime:

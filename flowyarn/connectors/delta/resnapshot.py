@@ -53,8 +53,9 @@ def replace_contents(
     from deltalake.exceptions import CommitFailedError
 
     name = f"the Delta table {path}"
-    if is_replaced(name, resnapshot, lambda sink_id: table.transaction_version(sink_id) or 0):
-        return True
+    with log.translated("reading", path, OutputError):
+        if is_replaced(name, resnapshot, lambda sink_id: table.transaction_version(sink_id) or 0):
+            return True
     log.check_not_append_only(table, path)
     now_ms, schema = SystemClock().now_ms(), pa.schema(table.schema())
     transactions = [

@@ -236,7 +236,8 @@ class DeltaSink(ReplaceableSink):
         self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
         table = self.table()
-        committed_id = table.transaction_version(sink_id)
+        with log.translated("reading", self.path, OutputError):
+            committed_id = table.transaction_version(sink_id)
         if committed_id is None and RETENTION in table.metadata().configuration:
             return  # the record of the sink's commits may have expired, so keep all files
         paths = {file.path for file in checkpointed}

@@ -1,0 +1,124 @@
+"""Tests of Delta logs that lack optional entries, or become unreadable after they were opened."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from deltalake import DeltaTable, write_deltalake
+
+from flowyarn.connectors.delta.committer import RETENTION
+from flowyarn.connectors.delta.history import ScanOptions, Versions
+from flowyarn.connectors.delta.log import commit_path, open_table
+from flowyarn.connectors.delta.sink import DeltaSink
+from flowyarn.connectors.lake.files import DataFile
+from flowyarn.connectors.lake.source import IncrementalScanResult
+from flowyarn.errors import InputError, OutputError
+from flowyarn.io.resnapshot import Resnapshot
+from flowyarn.table import DataTypes
+
+pytestmark = pytest.mark.integration
+
+DamageBefore = Callable[[str, Callable[[Path], None]], None]
+
+
+def sink(path: str) -> DeltaSink:
+    return DeltaSink(path, DataTypes.ROW([DataTypes.FIELD("id", DataTypes.BIGINT())]))
+
+
+def scan(path: str) -> IncrementalScanResult:
+    options = ScanOptions(version="2000-01-01", interval_ms=1)
+    return Versions(path, ["id"], options, "id > 1").since(None)
+
+
+def commit(path: str) -> None:
+    sink(path).create_committer().commit([DataFile("sink", 1, f"{path}/rows.parquet", 1)])
+
+
+def clean_up(path: str) -> None:
+    sink(path).clean_up("sink", [], lambda name: False)
+
+
+def replace_contents(path: str) -> None:
+    sink(path).replace_contents(Resnapshot(("sink",), 1), [])
+
+
+def corrupt(log: Path) -> None:
+    (log / f"{0:020}.json").write_text("{not JSON")
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> str:
+    write_deltalake(tmp_path, pa.table({"id": [1]}), configuration={RETENTION: "interval 1 day"})
+    return str(tmp_path)
+
+
+@pytest.fixture
+def damage_before(path: str, monkeypatch: pytest.MonkeyPatch) -> DamageBefore:
+    """Return a function that damages the log when a method of `DeltaTable` is called."""
+
+    def patch(method: str, damage: Callable[[Path], None]) -> None:
+        original = getattr(DeltaTable, method)
+
+        def damage_and_call(*arguments: Any, **options: Any) -> Any:
+            damage(Path(path, "_delta_log"))
+            return original(*arguments, **options)
+
+        monkeypatch.setattr(DeltaTable, method, damage_and_call)
+
+    return patch
+
+
+@pytest.mark.parametrize(
+    "operation, method, error_class",
+    [
+        (scan, "history", InputError),
+        (commit, "transaction_version", OutputError),
+        (commit, "file_uris", OutputError),
+        (clean_up, "transaction_version", OutputError),
+        (replace_contents, "transaction_version", OutputError),
+    ],
+)
+def test_error_names_the_table_if_its_log_becomes_unreadable(
+    operation: Callable[[str], object],
+    method: str,
+    error_class: type[Exception],
+    path: str,
+    damage_before: DamageBefore,
+) -> None:
+    damage_before(method, corrupt)
+    with pytest.raises(error_class) as error:
+        operation(path)
+    assert f"reading the Delta table {path} failed" in str(error.value)
+
+
+def test_missing_log_is_not_mistaken_for_an_empty_history(
+    path: str, damage_before: DamageBefore
+) -> None:
+    damage_before("history", shutil.rmtree)
+    with pytest.raises(InputError, match="commit times of the Delta table .* are unknown"):
+        scan(path)
+
+
+def test_scan_reads_all_files_if_the_log_is_unreadable_for_pruning(
+    path: str, damage_before: DamageBefore
+) -> None:
+    assert list(map(len, scan(path).commits)) == [0]
+    damage_before("file_uris", corrupt)
+    assert list(map(len, scan(path).commits)) == [1]
+
+
+def test_commit_without_a_timestamp_has_the_modification_time_of_its_file(path: str) -> None:
+    write_deltalake(path, pa.table({"id": [2]}), mode="append")
+    for version in range(2):
+        file = Path(commit_path(path, version))
+        actions = [line for line in file.read_text().splitlines() if '"commitInfo"' not in line]
+        file.write_text("\n".join(actions))
+        os.utime(file, (0, 60 * (version + 1)))
+    assert open_table(path, "1970-01-01 00:01:59").version() == 0
+    assert open_table(path, "1970-01-01 00:02:00").version() == 1

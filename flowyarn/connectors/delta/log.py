@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
@@ -171,24 +171,42 @@ def open_or_create(
 ) -> DeltaTable:
     """Open a table, creating it if necessary. If several callers create it, the first wins.
 
+    A log directory without commits is not a table. The directory is empty while another caller
+    creates the table, or if that caller was killed.
+
     Raises:
         InputError: If the table cannot be opened or created.
     """
-    check_installed()
-    from deltalake import DeltaTable
-
-    if not fs.exists(fs.join(path, LOG_DIRECTORY)):
-        with translated("creating", path, InputError):
-            _check_properties(schema, properties)
-            DeltaTable.create(
-                path,
-                schema=schema,
-                mode="ignore",
-                partition_by=list(partition_keys),
-                configuration={**_NEW, **properties},
-                raise_if_key_not_exists=False,
-            )
+    # Open the table first, because `deltalake` would create version 0 in some damaged logs.
+    with suppress(MissingInputError):
+        return open_table(path)
+    with translated("creating", path, InputError):
+        _check_properties(schema, properties)
+        _create_unless_exists(path, schema, partition_keys, {**_NEW, **properties})
     return open_table(path)
+
+
+def _create_unless_exists(
+    path: str, schema: pa.Schema, partition_keys: Sequence[str], properties: Mapping[str, str]
+) -> None:
+    """Commit version 0 of a table, unless another writer commits it first."""
+    from deltalake import CommitProperties, DeltaTable
+    from deltalake.exceptions import CommitFailedError
+
+    try:
+        DeltaTable.create(
+            path,
+            schema=schema,
+            mode="ignore",
+            partition_by=list(partition_keys),
+            configuration=properties,
+            # A retry would commit version 1, which replaces the other writer's schema and table ID.
+            commit_properties=CommitProperties(max_commit_retries=0),
+            raise_if_key_not_exists=False,
+        )
+    except CommitFailedError:
+        if not fs.exists(commit_path(path, 0)):
+            raise
 
 
 def _check_properties(schema: pa.Schema, properties: Mapping[str, str]) -> None:

@@ -189,7 +189,8 @@ def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
     copying = env.execute_async("copy")
 
     def copied() -> int:
-        return DeltaTable(str(second)).count() if (second / "_delta_log").exists() else 0
+        is_created = (second / "_delta_log" / f"{0:020}.json").exists()
+        return DeltaTable(str(second)).count() if is_created else 0
 
     for _ in range(3):
         before = copied()

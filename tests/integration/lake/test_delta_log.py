@@ -1,20 +1,23 @@
-"""Tests of Delta logs that lack optional entries, or become unreadable after they were opened."""
+"""Tests of Delta logs that are incomplete, unreadable or created by several writers at once."""
 
 from __future__ import annotations
 
 import os
 import shutil
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Barrier
 from typing import Any
 
 import pyarrow as pa
 import pytest
+from deadline import DEADLINE_S
 from deltalake import DeltaTable, write_deltalake
 
 from flowyarn.connectors.delta.committer import RETENTION
 from flowyarn.connectors.delta.history import ScanOptions, Versions
-from flowyarn.connectors.delta.log import commit_path, open_table
+from flowyarn.connectors.delta.log import commit_path, open_or_create, open_table
 from flowyarn.connectors.delta.sink import DeltaSink
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.connectors.lake.source import IncrementalScanResult
@@ -122,3 +125,45 @@ def test_commit_without_a_timestamp_has_the_modification_time_of_its_file(path: 
         os.utime(file, (0, 60 * (version + 1)))
     assert open_table(path, "1970-01-01 00:01:59").version() == 0
     assert open_table(path, "1970-01-01 00:02:00").version() == 1
+
+
+@pytest.mark.parametrize("leftovers", [[], [f"{0:020}.json#1"], ["_commit_1.json.tmp"]])
+def test_sink_creates_the_table_after_an_interrupted_creation(
+    tmp_path: Path, leftovers: list[str]
+) -> None:
+    log = tmp_path / "_delta_log"
+    log.mkdir()
+    for name in leftovers:
+        (log / name).write_text("{")
+    assert sink(str(tmp_path)).table().version() == 0
+    assert set(os.listdir(log)) == {f"{0:020}.json", *leftovers}
+
+
+@pytest.mark.parametrize("lost", ["*0.json", "0*"], ids=["first-commit", "commits-and-checkpoint"])
+def test_sink_does_not_create_a_table_in_a_damaged_log(path: str, lost: str) -> None:
+    write_deltalake(path, pa.table({"id": [2]}), mode="append")
+    if lost == "0*":
+        DeltaTable(path).create_checkpoint()
+    log = Path(path, "_delta_log")
+    for file in log.glob(lost):
+        file.unlink()
+    remaining = set(os.listdir(log))
+    with pytest.raises(InputError, match="opening the Delta table .* failed"):
+        sink(path).table()
+    assert set(os.listdir(log)) == remaining
+
+
+def test_concurrent_creators_all_open_the_first_table(tmp_path: Path) -> None:
+    columns = ["a", "b", "c", "d"]
+    start = Barrier(len(columns), timeout=DEADLINE_S)
+
+    def create(path: str, column: str) -> tuple[int, str]:
+        start.wait()
+        table = open_or_create(path, pa.schema([(column, pa.int64())]), [], {})
+        return table.version(), table.metadata().id
+
+    with ThreadPoolExecutor(len(columns)) as pool:
+        for number in range(30):
+            path = str(tmp_path / str(number))
+            tables = list(pool.map(create, [path] * len(columns), columns))
+            assert set(tables) == {(0, DeltaTable(path).metadata().id)}

@@ -169,15 +169,16 @@ def point_in_time(text: str) -> datetime:
 def open_or_create(
     path: str, schema: pa.Schema, partition_keys: Sequence[str], properties: Mapping[str, str]
 ) -> DeltaTable:
-    """Open a table, creating it if necessary. If several callers create it, the first wins.
+    """Open a table, creating it if necessary. Concurrent callers all open the same table.
 
-    A log directory without commits is not a table. The directory is empty while another caller
-    creates the table, or if that caller was killed.
+    A log directory without commits is not a table. A concurrent or interrupted creation can leave
+    such a directory.
 
     Raises:
         InputError: If the table cannot be opened or created.
     """
-    # Open the table first, because `deltalake` would create version 0 in some damaged logs.
+    # Open the table first, because `deltalake` would add version 0 to a damaged log that has only
+    # `_last_checkpoint`.
     with suppress(MissingInputError):
         return open_table(path)
     with translated("creating", path, InputError):
@@ -191,7 +192,7 @@ def _create_unless_exists(
 ) -> None:
     """Commit version 0 of a table, unless another writer commits it first."""
     from deltalake import CommitProperties, DeltaTable
-    from deltalake.exceptions import CommitFailedError
+    from deltalake.exceptions import CommitFailedError, DeltaError, TableNotFoundError
 
     try:
         DeltaTable.create(
@@ -207,6 +208,8 @@ def _create_unless_exists(
     except CommitFailedError:
         if not fs.exists(commit_path(path, 0)):
             raise
+    except TableNotFoundError as error:  # `deltalake` cannot create the table's directory
+        raise DeltaError(str(error)) from error
 
 
 def _check_properties(schema: pa.Schema, properties: Mapping[str, str]) -> None:

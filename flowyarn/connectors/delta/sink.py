@@ -294,13 +294,19 @@ class _DeltaLayout(Layout):
 
 
 def check_types(fields: Sequence[RowField]) -> None:
-    """Check that Delta has a type for each column.
+    """Check that Delta can store each column.
 
     Raises:
-        ConfigurationError: If a column contains a TIME.
+        ConfigurationError: If a column contains a TIME, or two column names differ only in case.
         ProgramError: If no lake table supports a column's type.
     """
+    names: dict[str, str] = {}
     for column in fields:
+        if (other := names.setdefault(column.name.lower(), column.name)) != column.name:
+            raise ConfigurationError(
+                f"a Delta table cannot have both of the columns {other!r} and {column.name!r}",
+                hint="column names in Delta are case-insensitive, so rename one of them",
+            )
         if any(part.name == "TIME" for part in nested_types(column.data_type)):
             raise ConfigurationError(
                 f"column {column.name!r} has type {column.data_type}, which Delta tables do not "

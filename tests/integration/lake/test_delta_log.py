@@ -1,19 +1,18 @@
-"""Tests of Delta logs that are incomplete, unreadable or created by several writers at once."""
+"""Tests of incomplete or unreadable Delta logs, and of concurrent table creation."""
 
 from __future__ import annotations
 
 import os
 import shutil
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
-from threading import Barrier
 from typing import Any
 
 import pyarrow as pa
 import pytest
-from deadline import DEADLINE_S
 from deltalake import DeltaTable, write_deltalake
+from races import all_at_once
 
 from flowyarn.connectors.delta.committer import RETENTION
 from flowyarn.connectors.delta.history import ScanOptions, Versions
@@ -21,7 +20,7 @@ from flowyarn.connectors.delta.log import commit_path, open_or_create, open_tabl
 from flowyarn.connectors.delta.sink import DeltaSink
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.connectors.lake.source import IncrementalScanResult
-from flowyarn.errors import InputError, OutputError
+from flowyarn.errors import ConfigurationError, InputError, OutputError
 from flowyarn.io.resnapshot import Resnapshot
 from flowyarn.table import DataTypes
 
@@ -154,16 +153,24 @@ def test_sink_does_not_create_a_table_in_a_damaged_log(path: str, lost: str) -> 
 
 
 def test_concurrent_creators_all_open_the_first_table(tmp_path: Path) -> None:
-    columns = ["a", "b", "c", "d"]
-    start = Barrier(len(columns), timeout=DEADLINE_S)
-
     def create(path: str, column: str) -> tuple[int, str]:
-        start.wait()
         table = open_or_create(path, pa.schema([(column, pa.int64())]), [], {})
         return table.version(), table.metadata().id
 
-    with ThreadPoolExecutor(len(columns)) as pool:
-        for number in range(30):
-            path = str(tmp_path / str(number))
-            tables = list(pool.map(create, [path] * len(columns), columns))
-            assert set(tables) == {(0, DeltaTable(path).metadata().id)}
+    for number in range(30):
+        path = str(tmp_path / str(number))
+        tables = all_at_once(partial(create, path), ["a", "b", "c", "d"])
+        assert set(tables) == {(0, DeltaTable(path).metadata().id)}
+
+
+def test_error_has_the_cause_if_the_table_directory_cannot_be_created(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    with pytest.raises(InputError, match="creating the Delta table .* failed") as error:
+        sink(str(tmp_path / "file" / "table")).table()
+    assert "Not a directory" in str(error.value.detail)
+
+
+def test_column_names_that_differ_only_in_case_are_rejected(tmp_path: Path) -> None:
+    row_type = DataTypes.ROW([DataTypes.FIELD(name, DataTypes.INT()) for name in ("id", "ID")])
+    with pytest.raises(ConfigurationError, match="both of the columns 'id' and 'ID'"):
+        DeltaSink(str(tmp_path), row_type).check_job({})

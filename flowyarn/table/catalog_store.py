@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from uuid import uuid4
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.errors import ConfigurationError
+from flowyarn.errors import ConfigurationError, SqlError
 from flowyarn.io import filesystems as fs
 from flowyarn.system.read_only import is_read_only
 
@@ -97,6 +98,7 @@ class CatalogStore:
 
         Raises:
             ConfigurationError: If the name is not a valid file name.
+            SqlError: If the store has a catalog with this name.
         """
         directory = self._directory
         if directory is None:
@@ -109,7 +111,14 @@ class CatalogStore:
 
         data = yaml.safe_dump(dict(catalog), allow_unicode=True).encode()
         mode = int(self._configuration.get(options.TABLE_CATALOG_PERMISSIONS), 8)
-        fs.create_with_mode(path, data, mode)
+        # Other sessions must not find an incomplete file, even if this process is killed.
+        temporary = fs.join(directory, f".{uuid4().hex}.tmp")
+        try:
+            fs.create_with_mode(temporary, data, mode)
+            if not fs.rename_if_absent(temporary, path):
+                raise SqlError(f"catalog {name!r} already exists")
+        finally:
+            fs.remove(temporary)
 
     def check_name(self, name: str) -> None:
         """Raise `ConfigurationError` if a catalog of this name could not be stored."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from flowyarn.errors import SqlError
+from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.system.read_only import is_process_read_only, require_declaration
 from flowyarn.system.text import nearest
 from flowyarn.table import connectors
@@ -137,7 +138,11 @@ class Catalogs:
             raise SqlError(f"catalog {catalog!r} already exists")
         self.store.check_name(catalog)
         self._open(catalog, options)
-        self.store.save(catalog, options)
+        try:
+            self.store.save(catalog, options)
+        except FlowyarnError:
+            self._close(catalog)
+            raise
 
     def _open(self, catalog: str, options: Mapping[str, str]) -> None:
         if options.get("type") == "delta-catalog":
@@ -148,6 +153,10 @@ class Catalogs:
         backend = (open_read_only if is_process_read_only() else open_catalog)(catalog, options)
         self.databases[catalog] = backend.databases()
         self.outside[catalog] = backend
+
+    def _close(self, catalog: str) -> None:
+        self.databases.pop(catalog, None)
+        self.outside.pop(catalog, None)
 
     def drop(self, catalog: str) -> bool:
         """Drop a catalog and return whether it existed.
@@ -160,8 +169,7 @@ class Catalogs:
         if catalog == self.current[0]:
             raise SqlError(f"the catalog {catalog!r} is in use", hint="USE CATALOG another_one")
         self.store.remove(catalog)
-        self.databases.pop(catalog, None)
-        self.outside.pop(catalog, None)
+        self._close(catalog)
         return True
 
     def owner(self, catalog: str) -> WritableCatalogBackend | None:
@@ -385,3 +393,17 @@ def _delta_backend_options(options: Mapping[str, str]) -> Mapping[str, str]:
             f"catalog-type of a delta-catalog must be in-memory or hive, got {catalog_type!r}"
         )
     return {**backend_options, "type": types[catalog_type]}
+
+
+@contextmanager
+def racing_creation(if_not_exists: bool, exists: Callable[[], bool]) -> Iterator[None]:
+    """With IF NOT EXISTS, suppress a creation's error if another client has created the object.
+
+    External systems report a concurrent creation in many ways, so this function calls `exists`
+    instead of inspecting the error.
+    """
+    try:
+        yield
+    except FlowyarnError:
+        if not (if_not_exists and exists()):
+            raise

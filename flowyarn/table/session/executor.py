@@ -30,7 +30,7 @@ from flowyarn.table.model_descriptor import ModelDescriptor
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.schema import Schema
 from flowyarn.table.session.alter_table import altered
-from flowyarn.table.session.catalogs import View
+from flowyarn.table.session.catalogs import View, racing_creation
 from flowyarn.table.session.create_as import columns_with_query
 from flowyarn.table.session.create_like import merged
 from flowyarn.table.session.describe_function import describe_function
@@ -242,7 +242,10 @@ class StatementExecutor:
         owner = None if node.temporary else self._owner(node)
         fields = () if node.query is None else self._relation(node.query).fields
         table = self._table_descriptor(node, fields, None if owner is None else owner.connector)
-        self._session.add_table(node.path, table, self._text, owner)
+        # CREATE TABLE ... AS fails instead, because it must not write to another client's table.
+        is_optional = node.if_not_exists and node.query is None
+        with racing_creation(is_optional, lambda: self._exists(node.path, True)):
+            self._session.add_table(node.path, table, self._text, owner)
         if node.query is None:
             return TableResult()
         names = tuple([field.name for field in fields])
@@ -441,19 +444,20 @@ class StatementExecutor:
 
     @_run.register
     def _(self, node: CreateNamespace) -> TableResult:
-        name = node.path[-1]
+        name, catalogs = node.path[-1], self._catalogs
         if node.kind == "CATALOG":
-            if not (node.if_not_exists and name in self._catalogs.catalog_names()):
-                self._catalogs.create(name, dict(node.options))
+            with racing_creation(node.if_not_exists, lambda: name in catalogs.catalog_names()):
+                catalogs.create(name, dict(node.options))
             return TableResult()
         catalog = self._catalog_of(node)
-        owner, existing = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
+        owner, existing = self._owner_of(catalog, node), catalogs.databases_of(catalog)
         if name in existing and not node.if_not_exists:
             raise self._text.error(f"database {name!r} already exists", node.position)
         if name not in existing:
-            if owner is not None:
-                owner.create_database(name, dict(node.options))
-            existing.append(name)
+            with racing_creation(node.if_not_exists, lambda: catalogs.has_database(catalog, name)):
+                if owner is not None:
+                    owner.create_database(name, dict(node.options))
+                existing.append(name)
         return TableResult()
 
     @_run.register

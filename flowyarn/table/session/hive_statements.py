@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
 from flowyarn.errors import SqlError
-from flowyarn.table.session.catalogs import Catalogs
+from flowyarn.table.session.catalogs import Catalogs, racing_creation
 from flowyarn.table.sql.hive.nodes import HiveStatement
 from flowyarn.table.sql.nodes import Describe, Drop, Node
 from flowyarn.table.sql.tokens import SqlText
@@ -50,12 +50,10 @@ def run_hive_statement(
     """
     if node.is_on_database:
         path: tuple[str, ...] = catalogs.path((*node.path, ""))[:2]
-        exists = path[1] in catalogs.databases_of(path[0])
-        subject = "database"
+        exists, subject = _exists(catalogs, path), "database"
     else:
         path = catalogs.path(node.path)
-        entry = catalogs.entry(catalogs.path(path))
-        exists, subject = entry is not None, "table"
+        exists, subject = _exists(catalogs, path), "table"
         is_other = exists and not _is_hive_table(catalogs, path)
         if is_other and node.action == "DESCRIBE":
             return Describe(node.path, position=node.position)
@@ -85,14 +83,24 @@ def run_hive_statement(
         raise text.error(
             f"{source[-1]!r} is not a Hive table", node.position, "use the default dialect"
         )
+    rows: Sequence[Sequence[str | None]] = ()
+    is_optional = node.action.startswith("CREATE") and node.is_conditional
     try:
-        rows = owner.execute_hive(replace(node, path=path[1:], other_path=other_path[1:]))
+        with racing_creation(is_optional, lambda: _exists(catalogs, path)):
+            rows = owner.execute_hive(replace(node, path=path[1:], other_path=other_path[1:]))
     except SqlError as error:
         located = text.error(error.message, node.position, error.hint)
         raise SqlError(located.message, detail=error.detail, hint=error.hint) from error
     if node.action not in _COLUMNS:
         return TableResult()
     return TableResult.of_strings(_COLUMNS[node.action], rows)
+
+
+def _exists(catalogs: Catalogs, path: tuple[str, ...]) -> bool:
+    """Return whether the database or table with a fully qualified name exists."""
+    if len(path) == 2:
+        return path[1] in catalogs.databases_of(path[0])
+    return catalogs.entry(catalogs.path(path)) is not None
 
 
 def _is_hive_table(catalogs: Catalogs, names: tuple[str, ...]) -> bool:

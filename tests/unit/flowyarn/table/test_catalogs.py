@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import errno
+from functools import partial
 from pathlib import Path
 
 import pytest
+from races import all_at_once
 
 from flowyarn.common import Configuration
 from flowyarn.errors import FlowyarnError
+from flowyarn.io import filesystems as fs
 from flowyarn.table import DataTypes, EnvironmentSettings, Schema, TableDescriptor, TableEnvironment
 
 
@@ -39,6 +43,33 @@ def test_file_catalog_store_persists_catalog_definitions(tmp_path: Path) -> None
         next_session.execute_sql("DROP CATALOG mine")
     next_session.execute_sql("DROP CATALOG flinks")
     assert session(tmp_path).list_catalogs() == ["default_catalog", "mine"]
+
+
+def test_concurrent_sessions_use_the_catalog_that_was_stored_first(tmp_path: Path) -> None:
+    def create(name: str, client: int) -> str | None:
+        tables = session(tmp_path)
+        options = f"'type' = 'generic_in_memory', 'default-database' = 'd{client}'"
+        tables.execute_sql(f"CREATE CATALOG IF NOT EXISTS {name} WITH ({options})")
+        tables.use_catalog(name)
+        return tables.get_current_database()
+
+    names = [f"c{number:02}" for number in range(30)]
+    for name in names:
+        assert len(set(all_at_once(partial(create, name), range(4)))) == 1
+    assert sorted([file.stem for file in tmp_path.iterdir()]) == names
+
+
+def test_catalog_does_not_exist_if_it_cannot_be_stored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write_to_full_disk(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    tables = session(tmp_path)
+    monkeypatch.setattr(fs, "write_all", write_to_full_disk)
+    with pytest.raises(FlowyarnError, match="writing"):
+        tables.execute_sql("CREATE CATALOG IF NOT EXISTS c WITH ('type' = 'generic_in_memory')")
+    assert (tables.list_catalogs(), list(tmp_path.iterdir())) == (["default_catalog"], [])
 
 
 def test_catalog_store_requires_existing_directory(tmp_path: Path) -> None:

@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import os
 import weakref
+from typing import Final
 
 from pyiceberg.catalog.sql import IcebergNamespaceProperties, IcebergTables, SqlCatalog
 from pyiceberg.table import Table
 from sqlalchemy import NullPool, create_engine, inspect, make_url
-from sqlalchemy.exc import OperationalError
+from sqlalchemy.exc import DBAPIError, OperationalError
 
 from flowyarn.connectors.iceberg.metadata import MetadataFiles
 from flowyarn.connectors.libpq import keepalive_parameters
 from flowyarn.errors import InputError
 from flowyarn.system.read_only import is_read_only
+
+#: The tables in which the catalog stores its entries.
+_TABLES: Final = IcebergTables, IcebergNamespaceProperties
 
 
 class DatabaseTables(MetadataFiles, SqlCatalog):
@@ -45,6 +49,16 @@ class DatabaseTables(MetadataFiles, SqlCatalog):
         # Catalogs have many short-lived users, none of which owns the connection pool.
         weakref.finalize(self, self.engine.dispose)
 
+    def create_tables(self) -> None:
+        """Create the catalog's missing tables, even if another client does so at once."""
+        for model in _TABLES:
+            table = model.metadata.tables[model.__tablename__]
+            try:
+                table.create(self.engine, checkfirst=True)
+            except DBAPIError:
+                if not inspect(self.engine).has_table(table.name):
+                    raise
+
     def _convert_orm_to_iceberg(self, orm_table: IcebergTables) -> Table:
         if not orm_table.metadata_location:
             return super()._convert_orm_to_iceberg(orm_table)  # raises NoSuchTableError
@@ -57,5 +71,4 @@ def _is_initialized(uri: str) -> bool:
     if url.get_backend_name() == "sqlite" and not os.path.exists(url.database or ""):
         return False
     database = inspect(create_engine(url, poolclass=NullPool))
-    tables = (IcebergTables, IcebergNamespaceProperties)
-    return all(database.has_table(table.__tablename__) for table in tables)
+    return all(database.has_table(model.__tablename__) for model in _TABLES)

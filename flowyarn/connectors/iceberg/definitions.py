@@ -9,7 +9,7 @@ from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
 from flowyarn.connectors.iceberg.options import EXPIRE_SNAPSHOTS
 from flowyarn.connectors.lake.options import COMPACTION
 from flowyarn.connectors.lake.types import arrow_schema
-from flowyarn.errors import SqlError
+from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.records.data_types import RowField
 from flowyarn.records.sql_types import row_fields
 from flowyarn.table.connector_options import matches
@@ -51,20 +51,33 @@ def create_missing(loader: TableLoader, table: TableDescriptor) -> None:
     if not is_missing(loader):
         return
     catalog = loader.catalog.load()
-    with translate_errors(f"looking up {loader}", SqlError):
-        if not catalog.namespace_exists(loader.database):
-            catalog.create_namespace_if_not_exists(loader.database)
-    create(catalog, loader.database, loader.table, table)
+    with translate_errors(f"creating the database of {loader}", SqlError):
+        ensure_database(catalog, loader.database)
+    try:
+        create(catalog, loader.database, loader.table, table)
+    except FlowyarnError:  # each catalog reports a concurrent creation differently
+        if is_missing(loader):
+            raise
+
+
+def ensure_database(catalog: Catalog, database: str | tuple[str, ...]) -> None:
+    """Create a database unless it exists or another client creates it first."""
+    if catalog.namespace_exists(database):
+        return
+    try:
+        catalog.create_namespace(database)
+    except Exception:  # each catalog reports a concurrent creation differently
+        if not catalog.namespace_exists(database):
+            raise
 
 
 def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -> None:
-    """Create a table unless it already exists.
+    """Create a table.
 
     Raises:
-        SqlError: If Iceberg does not support the schema, or the catalog rejects the table.
+        SqlError: If Iceberg does not support the schema, the table exists, or the catalog rejects
+            the table.
     """
-    from pyiceberg.exceptions import TableAlreadyExistsError
-
     computed = [
         column.name
         for column in table.schema.columns
@@ -83,14 +96,9 @@ def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -
         for column in table.schema.physical_fields
     ]
     with translate_errors(f"creating the Iceberg table {database}.{name}", SqlError):
-        try:
-            transaction = catalog.create_table_transaction(
-                (database, name),
-                arrow_schema(fields),
-                properties=NEW_PROPERTIES | properties_of(table),
-            )
-        except TableAlreadyExistsError:
-            return
+        transaction = catalog.create_table_transaction(
+            (database, name), arrow_schema(fields), properties=NEW_PROPERTIES | properties_of(table)
+        )
         if table.partition_keys:
             with transaction.update_spec() as spec:
                 for key in table.partition_keys:

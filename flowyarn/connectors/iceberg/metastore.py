@@ -59,6 +59,8 @@ _ICEBERG_ONLY: Final = f'hive_filter_field_params__{_TYPE} LIKE "ICEBERG"'
 _OTHER_TYPES: Final = "types incompatible with the existing columns"
 #: The common prefix of Iceberg's Hive integration classes.
 _CLASSES: Final = "org.apache.iceberg.mr.hive.HiveIceberg"
+#: The table name whose lock guards the creation of its database. The table does not exist.
+_CREATION_LOCK: Final = "flowyarn_create_database"
 
 
 def metastore_catalog(
@@ -228,7 +230,10 @@ class _MetastoreTables(MetadataFiles):
         comment, location = parameters.pop(_COMMENT, ""), parameters.pop(LOCATION, None)
         name = self.identifier_to_database(namespace)
         try:
-            self._metastore.create_database(Database(name, comment, location, parameters))
+            # If two requests create a database at once, the Metastore rolls one back by deleting
+            # the database's directory, including any tables that are already in it (HIVE-29843).
+            with self._locked(name, _CREATION_LOCK):
+                self._metastore.create_database(Database(name, comment, location, parameters))
         except AlreadyExistsError as error:
             raise NamespaceAlreadyExistsError(f"database {name} already exists") from error
 

@@ -100,7 +100,7 @@ class IcebergCatalogBackend(WritableCatalogBackend):
 
     def create(self, database: str, name: str, table: TableDescriptor) -> None:
         with self._changing(f"creating {database}.{name}"):
-            self._catalog.create_namespace_if_not_exists(database)
+            definitions.ensure_database(self._catalog, database)
             if self._catalog.table_exists((database, name)):
                 raise SqlError(
                     f"table {database}.{name} already exists in the catalog {self._loader.name!r}",

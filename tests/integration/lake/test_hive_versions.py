@@ -18,10 +18,12 @@ from hive import MetastoreServer, running_metastore
 from iceberg import SCHEMA, commit_at_once, ids
 from ports import free_port
 from processes import await_condition
+from races import all_at_once
 from services import service_directory
 
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
+from flowyarn.connectors.iceberg.definitions import ensure_database
 from flowyarn.errors import AuthenticationError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop.metastore import locks
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
@@ -96,6 +98,14 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
 
 def test_metastore_listens_on_loopback_only(server: MetastoreServer) -> None:
     assert server.hosts == {"127.0.0.1"}
+
+
+def test_iceberg_clients_create_a_database_at_once(server: MetastoreServer) -> None:
+    loader = CatalogLoader.hive("lake", None, {"hive-conf-dir": server.conf_dir})
+    all_at_once(
+        lambda catalog: ensure_database(catalog, "raced"), [loader.load() for _ in range(3)]
+    )
+    assert Path(server.client.database("raced").location.removeprefix("file:")).is_dir()
 
 
 def test_query_filter_prunes_partitions_written_by_insert_statements(

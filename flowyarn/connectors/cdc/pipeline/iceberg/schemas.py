@@ -36,7 +36,7 @@ from flowyarn.connectors.cdc.pipeline.iceberg.steps import Lake
 from flowyarn.connectors.cdc.pipeline.mirror import DROP_TABLE, TRUNCATE_TABLE
 from flowyarn.connectors.cdc.pipeline.options import PARTITION_FIELD
 from flowyarn.connectors.iceberg.append import PIPELINE, STALE_BEFORE
-from flowyarn.connectors.iceberg.definitions import NEW_PROPERTIES
+from flowyarn.connectors.iceberg.definitions import NEW_PROPERTIES, ensure_database
 from flowyarn.connectors.iceberg.grouped_commit import has_rows
 from flowyarn.connectors.iceberg.options import MAIN
 from flowyarn.connectors.iceberg.sink import IcebergLayout
@@ -96,11 +96,7 @@ def create(catalog: Catalog, lake: Lake, target: Target) -> Table:
     metadata = new_table_metadata(schema, spec, UNSORTED_SORT_ORDER, "draft", dict(properties))
     draft = Table(identifier, metadata, "", PyArrowFileIO(), catalog)
     IcebergLayout(loader, {}, draft).check_keys(target.key)
-    try:
-        catalog.create_namespace_if_not_exists((loader.database,))
-    except Exception:  # each catalog reports a concurrent creation differently
-        if not catalog.namespace_exists((loader.database,)):
-            raise
+    ensure_database(catalog, (loader.database,))
     with suppress(TableAlreadyExistsError, CommitFailedException):
         catalog.create_table(identifier, schema, partition_spec=spec, properties=properties)
     return catalog.load_table(identifier)

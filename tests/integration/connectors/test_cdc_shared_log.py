@@ -562,6 +562,16 @@ def test_tables_read_compressed_transactions_ddl_and_new_binlog_files(shop: Shop
     shop.change(tables)
 
 
+def test_slots_create_and_extend_one_publication_at_once(shop: Shop) -> None:
+    tables = []
+    for number in range(4):
+        options = {"slot.name": f"{shop.slot}_{number}", "debezium.publication.name": shop.slot}
+        tables += shop.declare_new(1, options)
+    shop.start(embedded())
+    shop.await_copies()
+    shop.change(tables)
+
+
 @pytest.mark.extended
 def test_added_table_reads_partitions_published_via_root(shop: Shop) -> None:
     """The server describes the table before the position at which the added table starts."""

@@ -243,6 +243,15 @@ class Preparation:
         A new publication does not set `publish_via_partition_root`. With that option, the WAL
         reports neither the TRUNCATE of a partition nor the partition that a change belongs to.
         """
+        with connection.transaction():
+            # The sources of other slots may use the same publication.
+            lock_name = f"flowyarn publication {self._slot.publication}"
+            connection.execute("SELECT pg_advisory_xact_lock(hashtext(%s))", (lock_name,))
+            self._add_missing_tables(connection, tables)
+
+    def _add_missing_tables(
+        self, connection: Connection[Any], tables: Sequence[PostgresTable]
+    ) -> None:
         name = self._slot.publication
         catalog = read_catalog(
             connection, {(table.schema, table.name): table.oid for table in tables}, name

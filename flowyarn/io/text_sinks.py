@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, BinaryIO
 
-from flowyarn.errors import OutputTargetError
+from flowyarn.errors import OutputError, OutputTargetError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.io.part_file import (
@@ -166,7 +166,11 @@ def _remove_conflicting_files(target: str, parallelism: int) -> None:
     """Remove a file at the path of `target`'s directory, or the output of a higher parallelism."""
     directory, _, number = target.rpartition("/")
     if _is_file(directory):
-        fs.remove(directory)
+        try:
+            fs.remove(directory)
+        except OutputError:
+            if not fs.is_directory(directory):  # else another subtask has replaced the file
+                raise
     elif number == "1" and fs.exists(directory):
         for info in fs.list_files(directory):
             name = info.path.rpartition("/")[2]

@@ -57,6 +57,23 @@ def test_parallel_subtasks_write_into_directory(tmp_path, writer_context):
     assert (tmp_path / "out" / "2").read_text() == "from 1\n"
 
 
+def test_subtasks_replace_a_file_with_their_directory_at_once(
+    tmp_path, writer_context, monkeypatch
+):
+    path, remove = tmp_path / "out", fs.remove
+    path.write_text("old")
+    sink = TextFileSink(path, overwrite=True)
+
+    def remove_after_the_other_subtask(target):
+        monkeypatch.setattr(fs, "remove", remove)
+        write(sink, writer_context(0, 2), "first")
+        remove(target)
+
+    monkeypatch.setattr(fs, "remove", remove_after_the_other_subtask)
+    write(sink, writer_context(1, 2), "second")
+    assert [(path / name).read_text() for name in visible(path)] == ["first\n", "second\n"]
+
+
 def test_bounded_output_is_hidden_until_end_of_input(tmp_path, writer_context):
     sink = TextFileSink(tmp_path / "out")
     writer = sink.create_writer(writer_context())

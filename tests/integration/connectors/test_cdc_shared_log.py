@@ -562,7 +562,14 @@ def test_tables_read_compressed_transactions_ddl_and_new_binlog_files(shop: Shop
     shop.change(tables)
 
 
-def test_slots_create_and_extend_one_publication_at_once(shop: Shop) -> None:
+def test_slots_create_and_extend_one_publication_concurrently(
+    shop: Shop, request: pytest.FixtureRequest
+) -> None:
+    # With this default, a transaction would not see the tables that another source has just added.
+    shop.server.query("ALTER ROLE flow SET default_transaction_isolation = 'repeatable read'")
+    request.addfinalizer(
+        lambda: shop.server.query("ALTER ROLE flow RESET default_transaction_isolation")
+    )
     tables = []
     for number in range(4):
         options = {"slot.name": f"{shop.slot}_{number}", "debezium.publication.name": shop.slot}

@@ -243,15 +243,19 @@ class Preparation:
         A new publication does not set `publish_via_partition_root`. With that option, the WAL
         reports neither the TRUNCATE of a partition nor the partition that a change belongs to.
         """
+        if self._publishing_statement(connection, tables) is None:
+            return
+        # Sources with different slots can share a publication, so serialize the changes to it.
         with connection.transaction():
-            # The sources of other slots may use the same publication.
             lock_name = f"flowyarn publication {self._slot.publication}"
             connection.execute("SELECT pg_advisory_xact_lock(hashtext(%s))", (lock_name,))
-            self._add_missing_tables(connection, tables)
+            if statement := self._publishing_statement(connection, tables):
+                self._create(connection, statement)
 
-    def _add_missing_tables(
+    def _publishing_statement(
         self, connection: Connection[Any], tables: Sequence[PostgresTable]
-    ) -> None:
+    ) -> str | None:
+        """Return the statement that publishes the missing tables, or None if none is missing."""
         name = self._slot.publication
         catalog = read_catalog(
             connection, {(table.schema, table.name): table.oid for table in tables}, name
@@ -265,12 +269,12 @@ class Preparation:
                 raise gap.at_start()
             if not catalog.memberships(catalog_table):
                 missing.append(table)
-        if missing:
-            names = _table_list(connection, missing)
-            if catalog.publication is None:
-                self._create(connection, f"CREATE PUBLICATION {quoted(name)} FOR TABLE {names}")
-            else:
-                self._create(connection, f"ALTER PUBLICATION {quoted(name)} ADD TABLE {names}")
+        if not missing:
+            return None
+        names = _table_list(connection, missing)
+        if catalog.publication is None:
+            return f"CREATE PUBLICATION {quoted(name)} FOR TABLE {names}"
+        return f"ALTER PUBLICATION {quoted(name)} ADD TABLE {names}"
 
     def _create(self, connection: Connection[Any], sql: str) -> None:
         """Execute a statement that sets up the publication or the replication slot.

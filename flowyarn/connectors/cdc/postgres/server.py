@@ -17,11 +17,13 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Session options that make the text format independent of the server's configuration.
+#: Session options that make the text format and the isolation level independent of the server.
 #: `lc_monetary` is not overridden, because it determines the scale of `money` values.
 _SESSION: Final = (
     "-c TimeZone=UTC -c DateStyle=ISO -c IntervalStyle=iso_8601 -c extra_float_digits=3 "
-    "-c bytea_output=hex"
+    "-c bytea_output=hex "
+    # A transaction that has waited for a lock must see the changes of the lock's previous holder.
+    r"-c default_transaction_isolation=read\ committed"
 )
 
 

@@ -297,16 +297,13 @@ def check_types(fields: Sequence[RowField]) -> None:
     """Check that Delta can store each column.
 
     Raises:
-        ConfigurationError: If a column contains a TIME, or two column names differ only in case.
+        ConfigurationError: If a column contains a TIME, or two field names differ only in case.
         ProgramError: If no lake table supports a column's type.
     """
-    names: dict[str, str] = {}
+    for row_type in nested_types(RowType(list(fields))):
+        if isinstance(row_type, RowType):
+            _check_names(row_type.names)
     for column in fields:
-        if (other := names.setdefault(column.name.lower(), column.name)) != column.name:
-            raise ConfigurationError(
-                f"a Delta table cannot have both of the columns {other!r} and {column.name!r}",
-                hint="column names in Delta are case-insensitive, so rename one of them",
-            )
         if any(part.name == "TIME" for part in nested_types(column.data_type)):
             raise ConfigurationError(
                 f"column {column.name!r} has type {column.data_type}, which Delta tables do not "
@@ -314,6 +311,16 @@ def check_types(fields: Sequence[RowField]) -> None:
                 hint="CAST the time to STRING",
             )
     arrow_schema(fields)
+
+
+def _check_names(names: Sequence[str]) -> None:
+    first_spellings: dict[str, str] = {}
+    for name in names:
+        if (other := first_spellings.setdefault(name.lower(), name)) != name:
+            raise ConfigurationError(
+                f"a Delta table cannot have both of the fields {other!r} and {name!r}",
+                hint="names in Delta are case-insensitive, so rename one of them",
+            )
 
 
 def _check_writable(table: DeltaTable, path: str) -> None:

@@ -170,7 +170,8 @@ def test_error_has_the_cause_if_the_table_directory_cannot_be_created(tmp_path: 
     assert "Not a directory" in str(error.value.detail)
 
 
-def test_column_names_that_differ_only_in_case_are_rejected(tmp_path: Path) -> None:
-    row_type = DataTypes.ROW([DataTypes.FIELD(name, DataTypes.INT()) for name in ("id", "ID")])
-    with pytest.raises(ConfigurationError, match="both of the columns 'id' and 'ID'"):
-        DeltaSink(str(tmp_path), row_type).check_job({})
+def test_field_names_that_differ_only_in_case_are_rejected(tmp_path: Path) -> None:
+    flat = DataTypes.ROW([DataTypes.FIELD(name, DataTypes.INT()) for name in ("id", "ID")])
+    for row_type in (flat, DataTypes.ROW([DataTypes.FIELD("rows", DataTypes.ARRAY(flat))])):
+        with pytest.raises(ConfigurationError, match="both of the fields 'id' and 'ID'"):
+            DeltaSink(str(tmp_path), row_type).check_job({})

@@ -15,6 +15,7 @@ from flowyarn.connectors.hive.options import STORED_KEYS
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.hadoop.metastore.client import AlreadyExistsError, Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore.locks import creation_lock
 from flowyarn.hadoop.metastore.types import Column as HiveColumn
 from flowyarn.hadoop.metastore.types import Database, Table
 from flowyarn.io import filesystems as fs
@@ -122,7 +123,8 @@ class HiveCatalogBackend(WritableCatalogBackend):
         if table.connector == self.connector and new.type == "MANAGED_TABLE":
             self._check_directory_is_free(database, name)
         try:
-            self.metastore.create_table(new)
+            with creation_lock(self.metastore, database, name):
+                self.metastore.create_table(new)
         except AlreadyExistsError as error:
             raise SqlError(f"Hive table {database}.{name} already exists") from error
 
@@ -149,7 +151,8 @@ class HiveCatalogBackend(WritableCatalogBackend):
     def create_database(self, name: str, options: Mapping[str, str]) -> None:
         parameters = dict(options)
         location = parameters.pop(_LOCATION, None)
-        self.metastore.create_database(Database(name, "", location, parameters))
+        with creation_lock(self.metastore, name):
+            self.metastore.create_database(Database(name, "", location, parameters))
 
     def drop_database(self, name: str, cascade: bool) -> None:
         if name.lower() == "default":  # the server would object only after the tables are dropped

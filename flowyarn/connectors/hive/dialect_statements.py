@@ -16,6 +16,7 @@ from flowyarn.connectors.hive.sink import DEFAULT_PARTITION
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import SqlError
 from flowyarn.hadoop.metastore.client import Metastore, user
+from flowyarn.hadoop.metastore.locks import creation_lock
 from flowyarn.hadoop.metastore.types import Column, Database, Partition, Table
 from flowyarn.io import filesystems as fs
 from flowyarn.table.functions.type_rules import INTEGERS
@@ -40,7 +41,9 @@ def execute(metastore: Metastore, node: HiveStatement) -> Rows:
     is_hive_2 = metastore.database(node.path[0]).catalog is None
     if node.action == "CREATE TABLE":
         template = _table(metastore, node.other_path) if node.other_path else None
-        metastore.create_table(dialect_tables.created_table(node, template, is_hive_2))
+        new_table = dialect_tables.created_table(node, template, is_hive_2)
+        with creation_lock(metastore, *node.path):
+            metastore.create_table(new_table)
         return []
     table = _table(metastore, node.path)
     if node.action.startswith("DESCRIBE"):
@@ -85,9 +88,10 @@ def _on_database(metastore: Metastore, node: HiveStatement) -> Rows:
     location = node.location and dialect_tables.absolute_location(node.location)
     if node.action == "CREATE DATABASE":
         properties, owner_type = dict(node.properties), _OWNER_TYPES["USER"]
-        metastore.create_database(
-            Database(name, node.comment, location, properties, user(), owner_type)
-        )
+        with creation_lock(metastore, name):
+            metastore.create_database(
+                Database(name, node.comment, location, properties, user(), owner_type)
+            )
         return []
     database = metastore.database(name)
     if node.action == "DESCRIBE DATABASE":

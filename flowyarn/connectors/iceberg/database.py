@@ -50,7 +50,7 @@ class DatabaseTables(MetadataFiles, SqlCatalog):
         weakref.finalize(self, self.engine.dispose)
 
     def create_tables(self) -> None:
-        """Create the catalog's missing tables, even if another client does so at once."""
+        """Create the catalog's missing tables, even if another client does so concurrently."""
         for model in _TABLES:
             table = model.metadata.tables[model.__tablename__]
             try:

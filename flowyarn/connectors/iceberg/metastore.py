@@ -39,7 +39,7 @@ from flowyarn.hadoop.metastore.client import (
     NoSuchObjectError,
     user,
 )
-from flowyarn.hadoop.metastore.locks import TableLock, TableLockedError
+from flowyarn.hadoop.metastore.locks import TableLock, TableLockedError, creation_lock
 from flowyarn.hadoop.metastore.thrift import I16, TEXT, list_of
 from flowyarn.hadoop.metastore.types import Column, Database, SerDe, Storage
 from flowyarn.hadoop.metastore.types import Table as HiveTable
@@ -59,8 +59,6 @@ _ICEBERG_ONLY: Final = f'hive_filter_field_params__{_TYPE} LIKE "ICEBERG"'
 _OTHER_TYPES: Final = "types incompatible with the existing columns"
 #: The common prefix of Iceberg's Hive integration classes.
 _CLASSES: Final = "org.apache.iceberg.mr.hive.HiveIceberg"
-#: The table name whose lock guards the creation of its database. The table does not exist.
-_CREATION_LOCK: Final = "flowyarn_create_database"
 
 
 def metastore_catalog(
@@ -230,9 +228,7 @@ class _MetastoreTables(MetadataFiles):
         comment, location = parameters.pop(_COMMENT, ""), parameters.pop(LOCATION, None)
         name = self.identifier_to_database(namespace)
         try:
-            # If two requests create a database at once, the Metastore rolls one back by deleting
-            # the database's directory, including any tables that are already in it (HIVE-29843).
-            with self._locked(name, _CREATION_LOCK):
+            with creation_lock(self._metastore, name):
                 self._metastore.create_database(Database(name, comment, location, parameters))
         except AlreadyExistsError as error:
             raise NamespaceAlreadyExistsError(f"database {name} already exists") from error

@@ -1,4 +1,4 @@
-"""Tests of clients that create the same Iceberg or Hive table, database or catalog at once."""
+"""Tests of clients that concurrently create the same Iceberg or Hive table, database or catalog."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from flowyarn.connectors.cdc.pipeline.iceberg.steps import Lake
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.definitions import create_missing
 from flowyarn.errors import FlowyarnError
+from flowyarn.hadoop.metastore import locks
 from flowyarn.table import (
     DataTypes,
     EnvironmentSettings,
@@ -129,7 +130,9 @@ def test_jobs_create_a_missing_table_on_first_use(catalog: CatalogLoader) -> Non
 
 @each_catalog
 def test_create_succeeds_for_one_session_and_if_not_exists_for_all(catalog: CatalogLoader) -> None:
-    check_statements(sessions({"type": "iceberg", **catalog.options}))
+    environments = sessions({"type": "iceberg", **catalog.options})
+    for _ in ROUNDS:
+        create_concurrently(environments, new_name())
 
 
 @pytest.mark.parametrize("dialect", [SqlDialect.DEFAULT, SqlDialect.HIVE])
@@ -139,17 +142,33 @@ def test_hive_create_succeeds_for_one_session_and_if_not_exists_for_all(
     environments = sessions({"type": "hive", "hive-conf-dir": metastore.conf_dir})
     for tables in environments:
         tables.get_config().set_sql_dialect(dialect)
-    check_statements(environments)
-
-
-def check_statements(environments: list[TableEnvironment]) -> None:
     for _ in ROUNDS:
         database = new_name()
-        for statement in (
-            f"CREATE DATABASE IF NOT EXISTS {database}",
-            f"CREATE TABLE IF NOT EXISTS {database}.shared (id INT)",
-        ):
-            all_at_once(methodcaller("execute_sql", statement), environments)
-        create = methodcaller("execute_sql", f"CREATE TABLE {database}.exclusive (id INT)")
-        errors = [error for call in race(create, environments) if (error := call.exception())]
-        assert [isinstance(error, FlowyarnError) for error in errors] == [True] * (len(CLIENTS) - 1)
+        create_concurrently(environments, database)
+        directory = Path(metastore.client.database(database).location.removeprefix("file:"))
+        assert sorted([path.name for path in directory.iterdir()]) == ["exclusive", "shared"]
+
+
+def test_hive_creation_proceeds_if_the_metastore_rejects_locks(
+    metastore: MetastoreServer, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(locks, "_CREATIONS", "too_long" * 50)
+    tables, database = (
+        sessions({"type": "hive", "hive-conf-dir": metastore.conf_dir})[0],
+        new_name(),
+    )
+    tables.execute_sql(f"CREATE DATABASE {database}")
+    assert database in metastore.client.databases()
+    assert "Creating without a Metastore lock" in caplog.text
+
+
+def create_concurrently(environments: list[TableEnvironment], database: str) -> None:
+    """Create a database and the tables `shared` and `exclusive` in all sessions."""
+    for statement in (
+        f"CREATE DATABASE IF NOT EXISTS {database}",
+        f"CREATE TABLE IF NOT EXISTS {database}.shared (id INT)",
+    ):
+        all_at_once(methodcaller("execute_sql", statement), environments)
+    create = methodcaller("execute_sql", f"CREATE TABLE {database}.exclusive (id INT)")
+    errors = [error for call in race(create, environments) if (error := call.exception())]
+    assert [isinstance(error, FlowyarnError) for error in errors] == [True] * (len(CLIENTS) - 1)

@@ -169,7 +169,8 @@ def _remove_conflicting_files(target: str, parallelism: int) -> None:
         try:
             fs.remove(directory)
         except OutputError:
-            if not fs.is_directory(directory):  # else another subtask has replaced the file
+            # Another subtask may have replaced the file with the directory.
+            if not fs.is_directory(directory):
                 raise
     elif number == "1" and fs.exists(directory):
         for info in fs.list_files(directory):

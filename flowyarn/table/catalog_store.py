@@ -111,8 +111,8 @@ class CatalogStore:
 
         data = yaml.safe_dump(dict(catalog), allow_unicode=True).encode()
         mode = int(self._configuration.get(options.TABLE_CATALOG_PERMISSIONS), 8)
-        # Other sessions must not find an incomplete file, even if this process is killed.
-        temporary = fs.join(directory, f".{uuid4().hex}.tmp")
+        # Write a temporary file first, so that other sessions never read an incomplete file.
+        temporary = fs.join(directory, f".{name[:40]}.{uuid4().hex}.tmp")
         try:
             fs.create_with_mode(temporary, data, mode)
             if not fs.rename_if_absent(temporary, path):

@@ -14,7 +14,7 @@ Result = TypeVar("Result")
 
 
 def race(work: Callable[[Client], Result], clients: Sequence[Client]) -> list[Future[Result]]:
-    """Call `work` for all clients at once in threads, and return the finished calls."""
+    """Call `work` concurrently for all clients, and return the finished calls."""
     start = Barrier(len(clients), timeout=DEADLINE_S)
 
     def call(client: Client) -> Result:
@@ -26,5 +26,5 @@ def race(work: Callable[[Client], Result], clients: Sequence[Client]) -> list[Fu
 
 
 def all_at_once(work: Callable[[Client], Result], clients: Sequence[Client]) -> list[Result]:
-    """Return the results of `race`, or raise an error if any call has failed."""
+    """Call `work` concurrently for all clients, and return the results or raise an error."""
     return [call.result() for call in race(work, clients)]

@@ -397,7 +397,7 @@ def _delta_backend_options(options: Mapping[str, str]) -> Mapping[str, str]:
 
 @contextmanager
 def racing_creation(if_not_exists: bool, exists: Callable[[], bool]) -> Iterator[None]:
-    """With IF NOT EXISTS, suppress a creation's error if another client has created the object.
+    """Suppress a creation's error if `if_not_exists` is set and the object now exists.
 
     External systems report a concurrent creation in many ways, so this function calls `exists`
     instead of inspecting the error.

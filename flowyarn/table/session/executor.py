@@ -242,7 +242,7 @@ class StatementExecutor:
         owner = None if node.temporary else self._owner(node)
         fields = () if node.query is None else self._relation(node.query).fields
         table = self._table_descriptor(node, fields, None if owner is None else owner.connector)
-        # CREATE TABLE ... AS fails instead, because it must not write to another client's table.
+        # CREATE TABLE ... AS must fail, because it would write to another client's table.
         is_optional = node.if_not_exists and node.query is None
         with racing_creation(is_optional, lambda: self._exists(node.path, True)):
             self._session.add_table(node.path, table, self._text, owner)

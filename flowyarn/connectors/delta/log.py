@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import unquote
 
 from flowyarn.connectors.lake.fields import ELEMENT, KEY, VALUE, StoredField
 from flowyarn.connectors.lake.options import COMPACTION
@@ -126,6 +127,17 @@ def open_table(path: str, version: int | str | None = None) -> DeltaTable:
 def commit_path(path: str, version: int) -> str:
     """Return the path of a version's commit file in the table at `path`."""
     return fs.join(path, LOG_DIRECTORY, f"{version:020}.json")
+
+
+def data_file_paths(table: DeltaTable, path: str) -> set[str]:
+    """Return the paths of the current data files, each starting with the table's `path`.
+
+    `DeltaTable.file_uris` may spell the table's path differently, because it resolves links.
+    """
+    import pyarrow as pa
+
+    names = pa.table(table.get_add_actions())["path"].to_pylist()
+    return {fs.join(path, unquote(name)) for name in names}
 
 
 def version_at(table: DeltaTable, path: str, moment: datetime) -> int | None:

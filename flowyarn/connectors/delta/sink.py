@@ -236,11 +236,14 @@ class DeltaSink(ReplaceableSink):
         self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
         table = self.table()
+        paths = {file.path for file in checkpointed}
         with log.translated("reading", self.path, OutputError):
             committed_id = table.transaction_version(sink_id)
-        if committed_id is None and RETENTION in table.metadata().configuration:
-            return  # the record of the sink's commits may have expired, so keep all files
-        paths = {file.path for file in checkpointed}
+            if committed_id is None:
+                if RETENTION in table.metadata().configuration:
+                    return  # the record of the sink's commits may have expired, so keep all files
+                # A log that was rebuilt from the data files lists them without the sink's commits.
+                paths |= log.data_file_paths(table, self.path)
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
         logger.info("Removed abandoned files count=%d table=%s", count, self.path)
 

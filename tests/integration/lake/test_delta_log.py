@@ -12,6 +12,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, write_deltalake
+from pyarrow import parquet
 from races import all_at_once
 
 from flowyarn.connectors.delta.committer import RETENTION
@@ -150,6 +151,22 @@ def test_sink_does_not_create_a_table_in_a_damaged_log(path: str, lost: str) -> 
     with pytest.raises(InputError, match="opening the Delta table .* failed"):
         sink(path).table()
     assert set(os.listdir(log)) == remaining
+
+
+def test_cleanup_retains_the_files_of_a_log_without_the_sinks_commits(tmp_path: Path) -> None:
+    table = tmp_path / "link"
+    (tmp_path / "table").mkdir()
+    table.symlink_to("table")
+    live = table / "sink" / "0-abc" / "3-0.parquet"
+    live.parent.mkdir(parents=True)
+    parquet.write_table(pa.table({"id": [1]}), live)
+    # Another writer lists the file in a new log, as a repair of the table would.
+    committer = sink(str(table)).create_committer()
+    committer.commit([DataFile("repair", 1, str(live), live.stat().st_size)])
+    committer.close()
+    live.with_name("4-0.parquet").touch()
+    clean_up(str(table))
+    assert os.listdir(live.parent) == [live.name]
 
 
 def test_concurrent_creators_all_open_the_first_table(tmp_path: Path) -> None:

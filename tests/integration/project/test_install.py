@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from deadline import DEADLINE_S
+from packaging.requirements import Requirement
 from processes import await_condition
 
 pytestmark = pytest.mark.integration
@@ -39,6 +40,7 @@ esac
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.delenv("FLOW_LOCKED", raising=False)
     names = (
+        ".ci/requirements.txt",
         "scripts/install",
         "pyproject.toml",
         "setup.py",
@@ -96,20 +98,32 @@ def test_ctrl_c_terminates_pip(checkout: Path) -> None:
     await_condition(lambda: not pip.exists())
 
 
-def test_extensions_are_built_again_only_after_a_change(checkout: Path) -> None:
-    def pip_calls(*options: str) -> str:
-        (checkout / "pip.calls").write_text("")
-        subprocess.run(["scripts/install", *options], cwd=checkout, timeout=DEADLINE_S, check=True)
-        return (checkout / "pip.calls").read_text()
-
+def pip_calls(checkout: Path, *options: str) -> str:
+    """Run the script, and return the arguments of its `pip install` calls, one call per line."""
     (checkout / "finish").touch()
-    assert pip_calls().endswith(" -e .\n")
+    (checkout / "pip.calls").write_text("")
+    subprocess.run(["scripts/install", *options], cwd=checkout, timeout=DEADLINE_S, check=True)
+    return (checkout / "pip.calls").read_text()
 
-    [call] = pip_calls("--dev").splitlines()
+
+def test_extensions_are_built_again_only_after_a_change(checkout: Path) -> None:
+    assert pip_calls(checkout).endswith(" -e .\n")
+
+    [call] = pip_calls(checkout, "--dev").splitlines()
     assert " -e " not in call
     requirements = (checkout / call.split(" -r ")[1]).read_text().splitlines()
     assert {"pytest", "skein==0.8.2"} <= set(requirements)
-    assert pip_calls("--dev") == pip_calls() == ""
+    assert pip_calls(checkout, "--dev") == pip_calls(checkout) == ""
 
     (checkout / "flowyarn/native/kernel.pyx").write_text("changed")
-    assert pip_calls("--dev").endswith(" -e .[dev]\n")
+    assert pip_calls(checkout, "--dev").endswith(" -e .[dev]\n")
+
+
+def test_only_the_development_environment_is_pinned(checkout: Path) -> None:
+    assert "-c" not in pip_calls(checkout).split()
+
+    arguments = pip_calls(checkout, "--dev").split()
+    constraints = (checkout / arguments[arguments.index("-c") + 1]).read_text().splitlines()
+    pins = {pin.name: str(pin.specifier) for pin in map(Requirement, constraints)}
+    assert pins["skein"] == "==0.8.2"
+    assert {"boto3", "botocore", "numpy"} <= set(pins)  # indirect, or with a marker

@@ -46,6 +46,18 @@ class WritableCatalogBackend(CatalogBackend, ABC):
     def set_catalog_name(self, name: str) -> None:
         """Receive the name of the catalog. This method is called before any other."""
 
+    def stored_name(self, name: str) -> str:
+        """Return a database's or table's name as the external system stores it.
+
+        Override this method if the system ignores case, so that all spellings refer to one object.
+        The other methods receive a name as the user spelled it.
+        """
+        return name
+
+    def has_database(self, name: str) -> bool:
+        """Return whether a database exists. By default, this searches `databases()`."""
+        return self.stored_name(name) in map(self.stored_name, self.databases())
+
     @abstractmethod
     def create(self, database: str, name: str, table: TableDescriptor) -> None:
         """Create a table. The caller ensures that the name is unused.

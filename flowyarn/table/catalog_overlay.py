@@ -65,32 +65,44 @@ class CatalogOverlay(WritableCatalogBackend):
         self.connector = catalog.connector
         self._name = name
         self._catalog = catalog
-        #: Created and altered tables. None marks a dropped table.
+        #: Created and altered tables, by stored name. None marks a dropped table.
         self._tables: dict[tuple[str, str], TableDescriptor | None] = {}
         #: Created (True) and dropped (False) databases. Tables that the real catalog has in these
         #: databases are hidden.
         self._databases: dict[str, bool] = {}
 
+    def stored_name(self, name: str) -> str:
+        return self._catalog.stored_name(name)
+
+    def _key(self, database: str, name: str) -> tuple[str, str]:
+        return self.stored_name(database), self.stored_name(name)
+
     def databases(self) -> list[str]:
         names = dict.fromkeys(self._catalog.databases(), True) | self._databases
         return [name for name, exists in names.items() if exists]
 
+    def has_database(self, name: str) -> bool:
+        exists = self._databases.get(self.stored_name(name))
+        return self._catalog.has_database(name) if exists is None else exists
+
     def tables(self, database: str) -> list[str]:
+        database = self.stored_name(database)
         names = [] if database in self._databases else self._catalog.tables(database)
         changes = {name: table for (db, name), table in self._tables.items() if db == database}
         unchanged = [name for name in names if name not in changes]
         return sorted([*unchanged, *[name for name, table in changes.items() if table is not None]])
 
     def table(self, database: str, name: str) -> TableDescriptor | None:
-        if (database, name) in self._tables or database in self._databases:
-            return self._tables.get((database, name))
+        key = self._key(database, name)
+        if key in self._tables or key[0] in self._databases:
+            return self._tables.get(key)
         return self._catalog.table(database, name)
 
     def create(self, database: str, name: str, table: TableDescriptor) -> None:
         self._check_free(database, name)
         if table.connector == self.connector:
             table = replace(table, pending=PendingChange.CREATE)
-        self._tables[database, name] = table
+        self._tables[self._key(database, name)] = table
         self._report("CREATE TABLE", database, name)
 
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:
@@ -99,24 +111,25 @@ class CatalogOverlay(WritableCatalogBackend):
         has_new_columns = table.schema.physical_fields != previous.schema.physical_fields
         if table.connector == self.connector and has_new_columns:
             table = replace(table, pending=table.pending or PendingChange.ALTER)
-        self._tables[database, name] = table
+        self._tables[self._key(database, name)] = table
         self._report("ALTER TABLE", database, name)
 
     def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
         self._check_free(new_database, new_name)
-        self._tables[new_database, new_name] = self.table(database, name)
-        self._tables[database, name] = None
+        self._tables[self._key(new_database, new_name)] = self.table(database, name)
+        self._tables[self._key(database, name)] = None
         self._report("ALTER TABLE", database, name)
 
     def drop(self, database: str, name: str) -> None:
-        self._tables[database, name] = None
+        self._tables[self._key(database, name)] = None
         self._report("DROP TABLE", database, name)
 
     def create_database(self, name: str, options: Mapping[str, str]) -> None:
-        self._databases[name] = True
+        self._databases[self.stored_name(name)] = True
         self._report("CREATE DATABASE", name)
 
     def drop_database(self, name: str, cascade: bool) -> None:
+        name = self.stored_name(name)
         if not cascade and (tables := self.tables(name)):
             raise SqlError(
                 f"database {name!r} is not empty: it contains {', '.join(tables[:3])}",
@@ -129,7 +142,7 @@ class CatalogOverlay(WritableCatalogBackend):
     def execute_hive(self, statement: HiveStatement) -> Sequence[Sequence[str | None]]:
         action, path = statement.action, statement.path
         if action in READING_ACTIONS:
-            exists = path[0] in self._catalog.databases() and (
+            exists = self._catalog.has_database(path[0]) and (
                 statement.is_on_database or self._catalog.table(*path) is not None
             )
             return self._catalog.execute_hive(statement) if exists else []
@@ -149,9 +162,9 @@ class CatalogOverlay(WritableCatalogBackend):
         return []
 
     def _check_free(self, database: str, name: str) -> None:
-        if database not in self.databases():
+        if not self.has_database(database):
             raise SqlError(f"database {self._name}.{database} does not exist")
-        if name in self.tables(database):
+        if self.stored_name(name) in self.tables(database):
             raise SqlError(
                 f"table {self._name}.{database}.{name} already exists",
                 hint="drop it first, or use CREATE TABLE IF NOT EXISTS",

@@ -15,6 +15,7 @@ from pyarrow import orc, parquet
 from services import Service, service_directory
 
 from flowyarn.connectors.hive.storage import CLASSES
+from flowyarn.hadoop.metastore import creation
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore.types import Column, Database, Partition, SerDe, Storage, Table
 
@@ -46,7 +47,7 @@ class MetastoreServer(Service):
     def new_database(self, directory: Path) -> str:
         """Create an empty database that stores its tables in `directory`, and return its name."""
         name = f"d{next(self._numbers)}"
-        self.client.create_database(Database(name, "", f"file://{directory}", {}))
+        creation.create_database(self.client, Database(name, "", f"file://{directory}", {}))
         return name
 
 
@@ -97,7 +98,8 @@ def register(
 ) -> None:
     """Register a table in the Metastore."""
     now = int(time.time())
-    client.create_table(
+    creation.create_table(
+        client,
         Table(
             name,
             database,
@@ -112,7 +114,7 @@ def register(
                 **(parameters or {}),
             },
             table_type,
-        )
+        ),
     )
 
 

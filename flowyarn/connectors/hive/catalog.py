@@ -14,8 +14,8 @@ from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY, without_
 from flowyarn.connectors.hive.options import STORED_KEYS
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import FlowyarnError, SqlError
+from flowyarn.hadoop.metastore import creation
 from flowyarn.hadoop.metastore.client import AlreadyExistsError, Metastore, MetastoreSettings
-from flowyarn.hadoop.metastore.locks import creation_lock
 from flowyarn.hadoop.metastore.types import Column as HiveColumn
 from flowyarn.hadoop.metastore.types import Database, Table
 from flowyarn.io import filesystems as fs
@@ -56,7 +56,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
     def __init__(self, options: Mapping[str, str]) -> None:
         check_options("a catalog of type hive", _OPTIONS, options)
         options = without_hadoop_directory(options)
-        self._default = options.get(_DEFAULT, "default")
+        self._default = options.get(_DEFAULT, "default").lower()
         #: The options that connectors use to connect to the Metastore.
         self._connection_options: dict[str, str] = {
             key: options[key] for key in ("hive-conf-dir", "uri") if key in options
@@ -64,6 +64,9 @@ class HiveCatalogBackend(WritableCatalogBackend):
         self.metastore = Metastore(
             MetastoreSettings.of(options.get("hive-conf-dir"), options.get("uri"))
         )
+
+    def stored_name(self, name: str) -> str:
+        return name.lower()
 
     def databases(self) -> list[str]:
         """Return the database names, with the default database first.
@@ -123,8 +126,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
         if table.connector == self.connector and new.type == "MANAGED_TABLE":
             self._check_directory_is_free(database, name)
         try:
-            with creation_lock(self.metastore, database, name):
-                self.metastore.create_table(new)
+            creation.create_table(self.metastore, new)
         except AlreadyExistsError as error:
             raise SqlError(f"Hive table {database}.{name} already exists") from error
 
@@ -151,8 +153,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
     def create_database(self, name: str, options: Mapping[str, str]) -> None:
         parameters = dict(options)
         location = parameters.pop(_LOCATION, None)
-        with creation_lock(self.metastore, name):
-            self.metastore.create_database(Database(name, "", location, parameters))
+        creation.create_database(self.metastore, Database(name, "", location, parameters))
 
     def drop_database(self, name: str, cascade: bool) -> None:
         if name.lower() == "default":  # the server would object only after the tables are dropped

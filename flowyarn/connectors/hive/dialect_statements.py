@@ -15,8 +15,8 @@ from flowyarn.connectors.hive import dialect_tables
 from flowyarn.connectors.hive.sink import DEFAULT_PARTITION
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import SqlError
+from flowyarn.hadoop.metastore import creation
 from flowyarn.hadoop.metastore.client import Metastore, user
-from flowyarn.hadoop.metastore.locks import creation_lock
 from flowyarn.hadoop.metastore.types import Column, Database, Partition, Table
 from flowyarn.io import filesystems as fs
 from flowyarn.table.functions.type_rules import INTEGERS
@@ -41,9 +41,7 @@ def execute(metastore: Metastore, node: HiveStatement) -> Rows:
     is_hive_2 = metastore.database(node.path[0]).catalog is None
     if node.action == "CREATE TABLE":
         template = _table(metastore, node.other_path) if node.other_path else None
-        new_table = dialect_tables.created_table(node, template, is_hive_2)
-        with creation_lock(metastore, *node.path):
-            metastore.create_table(new_table)
+        creation.create_table(metastore, dialect_tables.created_table(node, template, is_hive_2))
         return []
     table = _table(metastore, node.path)
     if node.action.startswith("DESCRIBE"):
@@ -88,10 +86,9 @@ def _on_database(metastore: Metastore, node: HiveStatement) -> Rows:
     location = node.location and dialect_tables.absolute_location(node.location)
     if node.action == "CREATE DATABASE":
         properties, owner_type = dict(node.properties), _OWNER_TYPES["USER"]
-        with creation_lock(metastore, name):
-            metastore.create_database(
-                Database(name, node.comment, location, properties, user(), owner_type)
-            )
+        creation.create_database(
+            metastore, Database(name, node.comment, location, properties, user(), owner_type)
+        )
         return []
     database = metastore.database(name)
     if node.action == "DESCRIBE DATABASE":
@@ -207,7 +204,7 @@ def _add_partitions(metastore: Metastore, table: Table, node: HiveStatement) -> 
         storage.location = location
         values = _values(table, partition, is_complete=True)
         partitions.append(Partition(values, table.database, table.name, 0, 0, storage, {}))
-    metastore.add_partitions(table.database, table.name, partitions, node.is_conditional)
+    creation.create_partitions(metastore, table, partitions, node.is_conditional)
 
 
 def _drop_partitions(metastore: Metastore, table: Table, node: HiveStatement) -> None:

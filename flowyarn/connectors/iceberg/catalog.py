@@ -230,6 +230,11 @@ class CatalogLoader:
         return self.options.get("catalog-type", _CLASSES.get(implementation, implementation))
 
     @property
+    def is_hive(self) -> bool:
+        """Whether the catalog is a Hive Metastore."""
+        return self._type == "hive"
+
+    @property
     def is_read_only(self) -> bool:
         """Whether this is a Hadoop catalog in an object store, which cannot commit atomically."""
         return self._type == "hadoop" and not fs.has_atomic_rename(self.options["warehouse"])
@@ -248,7 +253,7 @@ class CatalogLoader:
             ConfigurationError: If the address of the Hive Metastore is not configured.
         """
         options, settings = without_hadoop_directory(self.options), self.metastore
-        if self._type == "hive" and settings is None:
+        if self.is_hive and settings is None:
             settings = MetastoreSettings.of(options.get("hive-conf-dir"), options.get("uri"))
         return CatalogLoader(self.name, options, settings)
 

@@ -31,6 +31,7 @@ from flowyarn.connectors.hive.types import hive_type
 from flowyarn.connectors.iceberg.append import INTERNAL_PROPERTIES
 from flowyarn.connectors.iceberg.metadata import MetadataFiles, commit_response
 from flowyarn.errors import ProgramError, SqlError
+from flowyarn.hadoop.metastore import creation
 from flowyarn.hadoop.metastore.client import (
     AlreadyExistsError,
     Metastore,
@@ -39,7 +40,7 @@ from flowyarn.hadoop.metastore.client import (
     NoSuchObjectError,
     user,
 )
-from flowyarn.hadoop.metastore.locks import TableLock, TableLockedError, creation_lock
+from flowyarn.hadoop.metastore.locks import TableLock, TableLockedError
 from flowyarn.hadoop.metastore.thrift import I16, TEXT, list_of
 from flowyarn.hadoop.metastore.types import Column, Database, SerDe, Storage
 from flowyarn.hadoop.metastore.types import Table as HiveTable
@@ -120,7 +121,7 @@ class _MetastoreTables(MetadataFiles):
         new = HiveTable(name, database, user(), now_s, now_s, 0, None, [], {}, "EXTERNAL_TABLE")
         _describe(new, table, None)
         try:
-            self._metastore.create_table(new)
+            creation.create_table(self._metastore, new)
         except AlreadyExistsError as error:
             raise TableAlreadyExistsError(f"table {database}.{name} already exists") from error
         except NoSuchObjectError as error:
@@ -228,8 +229,7 @@ class _MetastoreTables(MetadataFiles):
         comment, location = parameters.pop(_COMMENT, ""), parameters.pop(LOCATION, None)
         name = self.identifier_to_database(namespace)
         try:
-            with creation_lock(self._metastore, name):
-                self._metastore.create_database(Database(name, comment, location, parameters))
+            creation.create_database(self._metastore, Database(name, comment, location, parameters))
         except AlreadyExistsError as error:
             raise NamespaceAlreadyExistsError(f"database {name} already exists") from error
 

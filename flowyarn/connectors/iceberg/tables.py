@@ -56,6 +56,9 @@ class IcebergCatalogBackend(WritableCatalogBackend):
     def set_catalog_name(self, name: str) -> None:
         self._loader = CatalogLoader(name, self._loader.options)
 
+    def stored_name(self, name: str) -> str:
+        return name.lower() if self._loader.is_hive else name
+
     @cached_property
     def _catalog(self) -> Catalog:
         return self._loader.load()
@@ -63,10 +66,14 @@ class IcebergCatalogBackend(WritableCatalogBackend):
     def databases(self) -> list[str]:
         with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
             names = [".".join(namespace) for namespace in self._catalog.list_namespaces()]
-        return [
-            self._default,
-            *sorted([namespace for namespace in names if namespace != self._default]),
-        ]
+        return [self._default, *sorted(set(names) - {self.stored_name(self._default)})]
+
+    def has_database(self, name: str) -> bool:
+        if self.stored_name(name) == self.stored_name(self._default):
+            return True  # the first CREATE TABLE creates it
+        # `databases()` omits nested namespaces, such as `a.b` in a JDBC catalog.
+        with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
+            return self._catalog.namespace_exists(name)
 
     def tables(self, database: str) -> list[str]:
         with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
@@ -75,7 +82,7 @@ class IcebergCatalogBackend(WritableCatalogBackend):
             return sorted([identifier[-1] for identifier in self._catalog.list_tables(database)])
 
     def table(self, database: str, name: str) -> TableDescriptor | None:
-        if name not in self.tables(database):
+        if self.stored_name(name) not in self.tables(database):
             return describe_metadata_table(name, partial(self.table, database))
         try:
             table = TableLoader(self._loader, database, name).load()

@@ -1,7 +1,8 @@
 """Client for the Hive Metastore, which stores table definitions and file locations.
 
 The client uses the Thrift interface of Hive 2.3 to 4.0. `hive-site.xml` specifies the server
-address and whether Kerberos is required.
+address and whether Kerberos is required. `creation.py` creates databases and tables, which needs a
+lock.
 """
 
 from __future__ import annotations
@@ -348,10 +349,6 @@ class Metastore:
         text = self.invoke("get_delegation_token", (TEXT, owner), (TEXT, owner), result=TEXT)
         return Token.from_url_string(text)
 
-    def create_database(self, database: Database) -> None:
-        """Create a database, or raise `AlreadyExistsError` if the name is in use."""
-        self.invoke("create_database", (_DATABASE, database), changes=True, exists=1)
-
     def alter_database(self, database: Database) -> None:
         """Replace a database's definition."""
         self.invoke("alter_database", (TEXT, database.name), (_DATABASE, database), changes=True)
@@ -367,10 +364,6 @@ class Metastore:
         """
         arguments = (TEXT, name), (BOOL, False), (BOOL, cascade)
         self.invoke("drop_database", *arguments, changes=True, absent=1)
-
-    def create_table(self, table: Table) -> None:
-        """Create a table, or raise `AlreadyExistsError` if the name is in use."""
-        self.invoke("create_table", (_TABLE, table), changes=True, exists=1, absent=4)
 
     def alter_table(self, database: str, name: str, table: Table, **context: str) -> None:
         """Replace a table's definition, which may also rename the table.

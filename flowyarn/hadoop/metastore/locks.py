@@ -1,7 +1,7 @@
-"""Hive Metastore locks, which guard Iceberg commits and the creation of databases and tables.
+"""Hive Metastore locks, which guard Iceberg commits and the requests in `creation.py`.
 
 Iceberg's Java library acquires the same locks for its commits, so commits by flowyarn, Spark, Flink
-and Trino are mutually exclusive. Only flowyarn acquires a lock for a creation.
+and Trino are mutually exclusive.
 """
 
 from __future__ import annotations
@@ -10,9 +10,6 @@ import logging
 import socket
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from hashlib import sha256
 from typing import Final, Self
 
 from flowyarn.errors import ClusterError
@@ -43,8 +40,6 @@ _DEAD_MS: Final = 15_000
 #: The timeout for acquiring a lock. The caller can retry later.
 _WAIT_MAX_S: Final = 60.0
 _POLL_S: Final = 0.1
-#: The placeholder database of the locks that guard creations. The database does not exist.
-_CREATIONS: Final = "flowyarn_creations"
 
 
 class TableLockedError(MetastoreError):
@@ -60,8 +55,9 @@ class TableLock:
 
     def __init__(self, metastore: Metastore, database: str, name: str) -> None:
         self._metastore = metastore
-        self._database = database
-        self._name = name
+        # The Metastore stores a lock's names in lower case, and `show_locks` compares them exactly.
+        self._database = database.lower()
+        self._name = name.lower()
         self._lock_id = 0
         self._released = threading.Event()
 
@@ -151,32 +147,3 @@ class TableLock:
             logger.warning("Metastore heartbeat failed; the lock may expire error=%s", error)
         finally:
             metastore.close()
-
-
-@contextmanager
-def creation_lock(metastore: Metastore, *names: str) -> Iterator[None]:
-    """Serialize the requests of flowyarn's clients that create one database or table.
-
-    If two such requests overlap, the Metastore rolls one back by deleting the new directory, which
-    the other client may already use (HIVE-29843). A Metastore without transaction tables rejects
-    all locks. The creation then proceeds without a lock, as it does in Hive's own clients.
-
-    Args:
-        names: The name of a database, or the names of a database and its table.
-
-    Raises:
-        TableLockedError: If another client holds the lock for a minute.
-    """
-    name = ".".join(names)
-    # The Metastore inserts a lock's name into SQL text, and limits its length.
-    digest = sha256(name.lower().encode()).hexdigest()
-    with ExitStack() as locks:
-        try:
-            locks.enter_context(TableLock(metastore, _CREATIONS, digest))
-        except TableLockedError as error:
-            raise TableLockedError(
-                f"another client is creating {name}", detail=error.message, hint="try again"
-            ) from error
-        except MetastoreError as error:
-            logger.warning("Creating without a Metastore lock name=%s error=%s", name, error)
-        yield

@@ -122,10 +122,21 @@ class Catalogs:
         require_declaration(self.outside[catalog], "catalog", catalog)
         return self.outside[catalog]
 
-    def has_database(self, catalog: str, database: str) -> bool:
-        """Return whether a catalog contains a database. See `databases_of` for errors."""
-        cached = self.databases.get(catalog, ())
-        return database in cached or database in self.databases_of(catalog)
+    def has_database(self, catalog: str, database: str, *, refreshes: bool = False) -> bool:
+        """Return whether a catalog contains a database. See `databases_of` for errors.
+
+        Args:
+            refreshes: Whether to ask an external catalog even if it has listed the database before.
+        """
+        if catalog not in self.databases:
+            self.databases_of(catalog)
+        if not refreshes and database in self.databases[catalog]:
+            return True
+        if catalog in self.outside:
+            backend = self._external(catalog)
+            if isinstance(backend, WritableCatalogBackend):
+                return backend.has_database(database)
+        return database in self.databases_of(catalog)
 
     def create(self, catalog: str, options: Mapping[str, str]) -> None:
         """Create a catalog and save it in the catalog store.

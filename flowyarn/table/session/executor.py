@@ -450,14 +450,15 @@ class StatementExecutor:
                 catalogs.create(name, dict(node.options))
             return TableResult()
         catalog = self._catalog_of(node)
-        owner, existing = self._owner_of(catalog, node), catalogs.databases_of(catalog)
-        if name in existing and not node.if_not_exists:
-            raise self._text.error(f"database {name!r} already exists", node.position)
-        if name not in existing:
+        owner = self._owner_of(catalog, node)
+        if catalogs.has_database(catalog, name, refreshes=True):
+            if not node.if_not_exists:
+                raise self._text.error(f"database {name!r} already exists", node.position)
+        elif owner is None:
+            catalogs.databases_of(catalog).append(name)
+        else:
             with racing_creation(node.if_not_exists, lambda: catalogs.has_database(catalog, name)):
-                if owner is not None:
-                    owner.create_database(name, dict(node.options))
-                existing.append(name)
+                owner.create_database(name, dict(node.options))
         return TableResult()
 
     @_run.register
@@ -492,8 +493,8 @@ class StatementExecutor:
             existed = self._catalogs.drop(name)
         else:
             catalog = self._catalog_of(node)
-            owner, databases = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
-            prefix, existed = (catalog, name), name in databases
+            owner, prefix = self._owner_of(catalog, node), (catalog, name)
+            existed = self._catalogs.has_database(catalog, name, refreshes=True)
             has_tables = owner is None and self._catalogs.names(place=(catalog, name))
             if not node.cascade and (has_tables or self._catalogs.model_names((catalog, name))):
                 raise self._text.error(
@@ -503,6 +504,7 @@ class StatementExecutor:
                 )
             if existed and owner is not None:
                 owner.drop_database(name, node.cascade)
+            databases = self._catalogs.databases_of(catalog)  # refreshes an external catalog's list
             databases[:] = [database for database in databases if database != name]
         for path in list(self._catalogs.entries):
             if path[: len(prefix)] == prefix:

@@ -99,7 +99,7 @@ def run_hive_statement(
 def _exists(catalogs: Catalogs, path: tuple[str, ...]) -> bool:
     """Return whether the database or table with a fully qualified name exists."""
     if len(path) == 2:
-        return path[1] in catalogs.databases_of(path[0])
+        return catalogs.has_database(*path, refreshes=True)
     return catalogs.entry(catalogs.path(path)) is not None
 
 

@@ -19,7 +19,8 @@ from flowyarn.connectors.cdc.pipeline.iceberg.steps import Lake
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.definitions import create_missing
 from flowyarn.errors import FlowyarnError
-from flowyarn.hadoop.metastore import locks
+from flowyarn.hadoop.metastore import creation, locks
+from flowyarn.hadoop.metastore.locks import TableLockedError
 from flowyarn.table import (
     DataTypes,
     EnvironmentSettings,
@@ -152,7 +153,7 @@ def test_hive_create_succeeds_for_one_session_and_if_not_exists_for_all(
 def test_hive_creation_proceeds_if_the_metastore_rejects_locks(
     metastore: MetastoreServer, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(locks, "_CREATIONS", "too_long" * 50)
+    monkeypatch.setattr(creation, "_CREATIONS", "too_long" * 50)
     tables, database = (
         sessions({"type": "hive", "hive-conf-dir": metastore.conf_dir})[0],
         new_name(),
@@ -160,6 +161,37 @@ def test_hive_creation_proceeds_if_the_metastore_rejects_locks(
     tables.execute_sql(f"CREATE DATABASE {database}")
     assert database in metastore.client.databases()
     assert "Creating without a Metastore lock" in caplog.text
+
+
+def test_hive_creation_fails_while_another_client_holds_the_lock(
+    metastore: MetastoreServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(locks, "_WAIT_MAX_S", 0.2)
+    tables = sessions({"type": "hive", "hive-conf-dir": metastore.conf_dir})[0]
+    database = new_name()
+    statement = f"CREATE DATABASE IF NOT EXISTS {database}"
+    with (
+        creation._locked(metastore.client, database.upper()),
+        pytest.raises(TableLockedError, match=f"another client .* {database}"),
+    ):
+        tables.execute_sql(statement)
+    assert database not in metastore.client.databases()
+    tables.execute_sql(statement)
+    assert database in metastore.client.databases()
+
+
+def test_sessions_add_the_same_hive_partition(metastore: MetastoreServer) -> None:
+    environments = sessions({"type": "hive", "hive-conf-dir": metastore.conf_dir})
+    for tables in environments:
+        tables.get_config().set_sql_dialect(SqlDialect.HIVE)
+    database = new_name()
+    environments[0].execute_sql(f"CREATE DATABASE {database}")
+    environments[0].execute_sql(f"CREATE TABLE {database}.t (id INT) PARTITIONED BY (n INT)")
+    for number in range(10):
+        statement = f"ALTER TABLE {database}.t ADD IF NOT EXISTS PARTITION (n = {number})"
+        all_at_once(methodcaller("execute_sql", statement), environments)
+    directory = Path(metastore.client.database(database).location.removeprefix("file:")) / "t"
+    assert sorted([path.name for path in directory.iterdir()]) == [f"n={n}" for n in range(10)]
 
 
 def create_concurrently(environments: list[TableEnvironment], database: str) -> None:

@@ -11,6 +11,7 @@ from hive import MetastoreServer
 
 from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.errors import AuthenticationError
+from flowyarn.hadoop.metastore import creation
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore.tokens import new_token, renew_token
 from flowyarn.hadoop.metastore.types import Database
@@ -43,7 +44,7 @@ def test_client_authenticates_with_ticket_or_delegation_token(
         # the server cannot access root's directories
         f"file:{server.directory}/data/warehouse/large"
     )
-    by_ticket.create_database(Database("large", "", place, parameters))
+    creation.create_database(by_ticket, Database("large", "", place, parameters))
     assert by_ticket.databases() == ["default", "large"]
     # Fetch the token that a YARN application would receive.
     monkeypatch.setenv("HIVE_CONF_DIR", server.conf_dir)

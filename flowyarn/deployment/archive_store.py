@@ -121,8 +121,8 @@ class ArchiveStore:
             self._copy(path, partial, description)
             set_permission(fs, partial, self._FILE_MODE)
             if not fs.exists(url):
-                with contextlib.suppress(FileExistsError):  # a rename on HDFS does not overwrite
-                    fs.mv(partial, url)
+                with contextlib.suppress(FileExistsError):
+                    fs.mv(partial, url, overwrite=False)
                     return True
             return False
         except (OSError, RuntimeError) as error:

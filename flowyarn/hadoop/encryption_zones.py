@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from hdfs_native import Client, FileReader, FileWriter, WriteOptions
+from hdfs_native.error import OperationFailed
 
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError, FlowyarnError
 from flowyarn.system.standard_streams import print_to_stderr
@@ -68,7 +69,7 @@ class ZoneClient(Client):
         if self._relayed is None:
             try:
                 return getattr(Client, method)(self, path, *arguments)
-            except RuntimeError as error:
+            except OperationFailed as error:
                 # hdfs-native has deleted or closed the file again, so the call can be repeated.
                 if _NO_PROVIDER not in str(error):
                     raise
@@ -78,7 +79,7 @@ class ZoneClient(Client):
         while True:
             try:
                 return getattr(client, method)(path, *arguments)
-            except RuntimeError as error:
+            except OperationFailed as error:
                 cause = relay.cause_of(error)
                 if cause is None:
                     raise

@@ -28,11 +28,10 @@ from flowyarn.errors import (
 )
 from flowyarn.hadoop import viewfs
 from flowyarn.hadoop.security.gssapi import GssError
-from flowyarn.hadoop.security.identity import apply_proxy_user
+from flowyarn.hadoop.security.identity import apply_proxy_user, impersonation_error
 from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, to_authentication_error
 from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE, name_nodes
 from flowyarn.system.dead_connections import detect_dead_connections
-from flowyarn.system.native_sockets import disconnect_from, ports_of
 from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.user import proxy_user
 
@@ -70,10 +69,10 @@ SAFE_MODE_TIMEOUT_S = 60
 
 #: Matches authentication errors: a missing Kerberos ticket, an expired token, or a NameNode that
 #: accepts neither.
-_AUTHENTICATION_FAILURE = re.compile(r"GSSAPI|GSS_S_|InvalidToken|NoSASLMechanism|No valid SASL")
+_AUTHENTICATION_FAILURE = re.compile(r"GSSAPI|GSS_S_|InvalidToken|No valid SASL")
 
 #: Matches the prefix of errors in which hdfs-native forwards a NameNode response.
-_RPC_ERROR = re.compile(r'^RPCError\("[\w.$]+", "')
+_RPC_ERROR = re.compile(r"^(fatal )?RPC error: [\w.$]+ ")
 
 #: Methods of AbstractFileSystem that send requests to the NameNode, in addition to `_open`.
 _METHODS = ("info", "ls", "mkdir", "mv", "rmdir", "rm", "touch", "modified", "du")
@@ -117,8 +116,8 @@ def filesystem(url: str) -> AbstractFileSystem:
     """Return the file system for a URL. Its methods accept both URLs and plain paths.
 
     The `hdfs:` and `viewfs:` schemes use hdfs-native, where `mkdir` also accepts `permission` and
-    `mv` accepts `overwrite`. Other schemes use the implementation registered with fsspec. An
-    unreachable HDFS is only detected on first use.
+    `mv` replaces its target unless it gets `overwrite=False`. Other schemes use the implementation
+    registered with fsspec. An unreachable HDFS is only detected on first use.
 
     Raises:
         ConfigurationError: If no installed package supports the scheme, or if a nameservice has no
@@ -131,8 +130,20 @@ def filesystem(url: str) -> AbstractFileSystem:
     host = parts.hostname if parts.port else parts.netloc.rpartition("@")[2] or None
     try:
         return _instance(parts.scheme, host, parts.port, os.getpid())
-    except (RuntimeError, OSError) as error:
+    except native_errors() as error:
         raise translated(error, f"{parts.scheme}://{parts.netloc}") from error
+
+
+def native_errors() -> tuple[type[Exception], ...]:
+    """Return the exception classes of hdfs-native, which `translated` converts.
+
+    An `except` clause calls this function only after an error, so the library is loaded on demand.
+    """
+    try:
+        from hdfs_native.error import HdfsError
+    except ImportError:  # `filesystem` reports this
+        return (OSError,)
+    return HdfsError, OSError, RuntimeError  # an unsupported feature is a `RuntimeError`
 
 
 @functools.cache
@@ -144,15 +155,18 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     the fork.
     """
     tries = retry_timeout_s() * 1000 // _PAUSE_MS
-    site, has_includes = _read_site()
+    site = _read_site()
     apply_proxy_user(site)
     detect_dead_connections([f"{host}:{port}", *name_nodes(site)])
     address = site.get("dfs.datanode.address")
     data_nodes = _DATA_NODE_ADDRESSES if address is None else [address]
     detect_dead_connections(data_nodes, _data_node_timeout_s())
     settings = {
-        # hdfs-native reads the files itself, but does not resolve `xi:include`.
-        **(site if has_includes else {}),
+        # hdfs-native reads the files itself, but resolves neither `xi:include` nor variables.
+        **{key: value for key, value in site.items() if value},
+        # Like Hadoop's client, accept every NameNode principal that matches the `.pattern` of this
+        # key. hdfs-native would expect this principal of all nameservices.
+        "dfs.namenode.kerberos.principal": "",
         "dfs.client.failover.max.attempts": str(max(1, tries)),
         "dfs.client.failover.sleep.max.millis": str(_PAUSE_MS),
     }
@@ -160,16 +174,13 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
         host = viewfs.table_of(site, f"viewfs://{host or ''}")
         settings |= viewfs.native_settings(site, host)
     instance: AbstractFileSystem = _class(scheme)(host, port, settings, site)
-    os.register_at_fork(after_in_child=functools.partial(_abandon, instance, ports_of(data_nodes)))
+    os.register_at_fork(after_in_child=functools.partial(_abandon, instance))
     return instance
 
 
-def _abandon(instance: AbstractFileSystem, data_node_ports: set[int]) -> None:
-    """Detach a forked child from the file system instance of its parent."""
-    # hdfs-native caches DataNode connections for all clients of a process. A child that sent a
-    # request on one would stall, and its parent would take the response for its own next read.
-    disconnect_from(data_node_ports)
-    ctypes.pythonapi.Py_IncRef(ctypes.py_object(instance))  # not even the exit may destroy it
+def _abandon(instance: AbstractFileSystem) -> None:
+    """Keep a forked child from destroying its parent's file system instance, even at exit."""
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(instance))
 
 
 def _check_process(owner_pid: int, path: str) -> None:
@@ -180,15 +191,15 @@ def _check_process(owner_pid: int, path: str) -> None:
         )
 
 
-def _read_site() -> tuple[dict[str, str], bool]:
-    """Return the settings in `core-site.xml` and `hdfs-site.xml`, and whether they use includes."""
+def _read_site() -> dict[str, str]:
+    """Return the settings in `core-site.xml` and `hdfs-site.xml`, with variables substituted."""
     from flowyarn.hadoop import site_files
 
     directory = os.environ.get("HADOOP_CONF_DIR") or f"{os.environ.get('HADOOP_HOME')}/etc/hadoop"
     paths = [Path(directory, name) for name in ("core-site.xml", "hdfs-site.xml")]
     sites = [site_files.read(path) for path in paths if path.is_file()]
     settings = {key: value for site in sites for key, value in site.items()}
-    return settings, any(map(site_files.has_includes, paths))
+    return {key: site_files.substituted(value, settings) for key, value in settings.items()}
 
 
 def retry_timeout_s() -> int:
@@ -228,7 +239,7 @@ def set_permission(files: AbstractFileSystem, path: str, mode: int) -> None:
         return
     try:
         client.set_permission(plain, mode)
-    except (RuntimeError, OSError) as error:
+    except native_errors() as error:
         raise translated(error, path) from error
 
 
@@ -244,7 +255,7 @@ def recover_lease(files: AbstractFileSystem, path: str) -> bool:
     assert client is not None, f"{path} is not on HDFS"
     try:
         return bool(client.recover_lease(files._strip_protocol(path)))
-    except (RuntimeError, OSError) as error:
+    except native_errors() as error:
         raise translated(error, path) from error
 
 
@@ -305,10 +316,10 @@ def write_atomically(files: AbstractFileSystem, path: str, data: bytes) -> None:
     try:
         write_file(files, partial, lambda file: file.write(data))
         files.mv(partial, path, overwrite=True)
-    except (FlowyarnError, RuntimeError, OSError) as error:
+    except (FlowyarnError, OSError) as error:
         # After these errors, the deletion would wait as long as the write did.
         if not isinstance(error, ClusterUnreachableError | SafeModeError):
-            with suppress(FlowyarnError, RuntimeError, OSError):
+            with suppress(FlowyarnError, OSError):
                 files.rm(partial)
         if isinstance(error, FlowyarnError):
             raise
@@ -343,6 +354,8 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         )
     if _AUTHENTICATION_FAILURE.search(text):
         return _authentication_error(path, first)
+    if "AuthorizationException" in text and proxy_user():
+        return impersonation_error("HDFS", first)
     if "AccessControlException" in text or isinstance(error, PermissionError):
         return HdfsPermissionError(
             f"HDFS denies access to {path}", detail=first, hint=_hint_of_denial(first)
@@ -379,14 +392,7 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
             hint="set HADOOP_CONF_DIR to the cluster's configuration directory; to address a "
             "NameNode directly, include its port: hdfs://HOST:8020/...",
         )
-    if "RPC listener disconnected" in text and proxy_user():
-        # hdfs-native drops the NameNode's reason, and a restart closes the connection too.
-        return ClusterUnreachableError(
-            f"the NameNode closed the connection for {path}",
-            detail=first,
-            hint=f"check that hadoop.proxyuser.* allows you to impersonate {proxy_user()}",
-        )
-    if text.startswith("DataTransferError"):
+    if text.startswith("data transfer error"):
         return DataNodeError(
             f"the transfer of {path} to or from a DataNode has failed",
             detail=first,
@@ -428,9 +434,8 @@ def token_error(server: str, path: str, detail: str) -> HdfsTokenError:
 
 
 def _first_line(text: str) -> str:
-    """Return the first message line of `RPCError("<Java class>", "<message and stack trace>")`."""
-    message = _RPC_ERROR.sub("", text.replace("\\n", "\n").replace('\\"', '"'))
-    return message.partition("\n")[0].removesuffix('")')
+    """Return the message of an error, without the class and stack trace of a Java exception."""
+    return _RPC_ERROR.sub("", text).partition("\n")[0]
 
 
 def _hint_of_denial(denial: str) -> str:
@@ -528,7 +533,7 @@ class _OpenFile:
         if thread.is_alive():
             # The call may be waiting for a NameNode that is busy or failing over, which has its
             # own timeout. Once the NameNode responds, give the call time for its next retry.
-            with suppress(FlowyarnError, OSError, RuntimeError):
+            with suppress(FlowyarnError, OSError):
                 self._query_name_node()
             thread.join(min(timeout_s, 2 * _PAUSE_MS / 1000))
         if thread.is_alive():
@@ -539,7 +544,7 @@ class _OpenFile:
             )
             raise self._failure
         for error in errors:
-            if isinstance(error, RuntimeError | OSError):
+            if isinstance(error, native_errors()):
                 raise translated(error, self._path) from error
             raise error
 
@@ -552,7 +557,7 @@ class _OpenFile:
                 raise self._failure
             try:
                 return method(*args)
-            except (RuntimeError, OSError) as error:
+            except native_errors() as error:
                 failure = translated(error, self._path)
                 if name in ("write", "close"):
                     self._failure = failure
@@ -613,9 +618,7 @@ def _translating(method: Callable[..., Any]) -> Callable[..., Any]:
         def request() -> Any:
             try:
                 return send(lambda: method(self, path, *args, **kwargs))
-            except (RuntimeError, OSError) as error:
-                # hdfs-native reports failures as either RuntimeError or OSError, without a clear
-                # rule.
+            except native_errors() as error:
                 raise translated(error, self.unstrip_protocol(path)) from error
 
         _check_process(self.owner_pid, path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -13,17 +14,37 @@ from flowyarn.errors import ConfigurationError
 
 _INCLUDE: Final = "{http://www.w3.org/2001/XInclude}include"
 _FALLBACK: Final = "{http://www.w3.org/2001/XInclude}fallback"
+_VARIABLE: Final = re.compile(r"\$\{([^${}\s]+)\}")
+#: The maximum number of `${variable}` substitutions in one value. Hadoop has the same limit.
+_SUBSTITUTIONS_MAX: Final = 20
 
 
 def read(path: Path) -> dict[str, str]:
     """Return the properties of a file and of the files that it includes with `xi:include`.
 
-    Variables in the values are not expanded.
+    Variables in the values are not expanded. See `substituted`.
 
     Raises:
         ConfigurationError: If a file cannot be read or parsed.
     """
     return dict(_properties(_parse(path), (path,)))
+
+
+def substituted(text: str, properties: Mapping[str, str]) -> str:
+    """Replace each `${name}` in a value with that property or environment variable.
+
+    Example:
+        >>> substituted("nn/_HOST@${realm}", {"realm": "EXAMPLE.COM"})
+        'nn/_HOST@EXAMPLE.COM'
+    """
+    for _ in range(_SUBSTITUTIONS_MAX):
+        match = _VARIABLE.search(text)
+        if match is None:
+            break
+        name = match[1]
+        value = properties.get(name) or os.environ.get(name.removeprefix("env."), "")
+        text = text[: match.start()] + value + text[match.end() :]
+    return text.strip()
 
 
 def has_includes(path: Path) -> bool:

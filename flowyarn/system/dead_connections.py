@@ -1,9 +1,9 @@
 """Timeouts for the TCP connections of native client libraries that cannot set their own.
 
 If a firewall evicts a connection or the server's host loses power, the client receives no error.
-Linux then retransmits for 15 minutes, or waits two hours for a response. hdfs-native has no timeout
-for NameNode requests, and librdkafka waits until a record's delivery timeout fails the job. Both
-libraries reconnect and retry after a connection error, but neither exposes its sockets.
+Linux then retransmits for 15 minutes, or waits two hours for a response. hdfs-native waits two
+minutes for a NameNode's response, and librdkafka waits until a record's delivery timeout fails the
+job. Both libraries reconnect and retry after a connection error, but neither exposes its sockets.
 
 A thread therefore finds these sockets by the server's port, and makes the kernel close them when
 the peer stops acknowledging packets. A server that is only slow is unaffected, because its kernel

@@ -53,14 +53,6 @@ def ports_of(addresses: Iterable[str]) -> set[int]:
     return {int(port) for port in ports if port.isdecimal()} - _WEB_PORTS
 
 
-def disconnect_from(ports: Container[int]) -> None:
-    """Make a forked child's inherited connections to `ports` fail, without affecting the parent."""
-    for sock in sockets_to(ports):
-        # The descriptor stays allocated, because its owner will close it.
-        with socket.socket() as unconnected:
-            os.dup2(unconnected.fileno(), sock.descriptor, inheritable=False)
-
-
 def sockets_to(ports: Container[int]) -> Iterator[NativeSocket]:
     """Yield this process's sockets whose peer has one of `ports`. Only Linux has any.
 

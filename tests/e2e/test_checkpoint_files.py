@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from statistics import median
 from urllib.parse import urlsplit
 
@@ -90,6 +91,49 @@ def listener_of(address: str) -> int:
     pid = next(socket.pid for socket in listening if socket.laddr.port == port)
     assert pid
     return pid
+
+
+WRITES_WITH_SITE = """
+import sys
+from flowyarn.io import filesystems as fs
+from flowyarn_engine.checkpoint.files import files_of
+
+directory, files = sys.argv[1], files_of(sys.argv[1])
+fs.create(f"{directory}/output/part").close()
+for name, mode in (("private", 0o700), ("shared", 0o750), ("shared", 0o755)):
+    files.make_directories(f"{directory}/{name}", mode)
+for name in ("private", "shared"):
+    files.make_directory(f"{directory}/{name}/chk")
+    files.create(f"{directory}/{name}/chk/state", b"state")
+"""
+
+
+@pytest.mark.parametrize("umask", [0o077, 0o002])
+def test_umask_applies_to_output_but_not_to_checkpoints(
+    place: Place, hadoop: Hadoop, umask: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = {
+        **site_files.read(hadoop.conf_dir / "core-site.xml"),
+        **site_files.read(hadoop.conf_dir / "hdfs-site.xml"),
+        "company.umask": f"{umask:03o}",
+        "fs.permissions.umask-mode": "${company.umask}",
+        "dfs.blocksize": "",
+    }
+    (tmp_path / "core-site.xml").write_bytes(site_files.content(site))
+    with monkeypatch.context() as patch:
+        patch.setenv("HADOOP_CONF_DIR", str(tmp_path))
+        command = [sys.executable, "-c", WRITES_WITH_SITE, place.directory]
+        subprocess.run(command, check=True, timeout=DEADLINE_S)
+    directory = urlsplit(place.directory).path
+    statuses = hdfs.filesystem(place.directory).client.list_status(directory, True)
+    assert {status.path.removeprefix(directory): status.permission for status in statuses} == {
+        "/output": 0o777 & ~umask,
+        "/output/part": 0o666 & ~umask,
+        **dict.fromkeys(["/private", "/private/chk"], 0o700),
+        "/private/chk/state": 0o600,
+        **dict.fromkeys(["/shared", "/shared/chk"], 0o750),
+        "/shared/chk/state": 0o640,
+    }
 
 
 def test_new_file_is_closed_without_the_retry_delay_of_hdfs_native(place: Place) -> None:

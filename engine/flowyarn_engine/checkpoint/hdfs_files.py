@@ -45,7 +45,7 @@ class HdfsFiles:
         """
         if self.exists(path):
             raise hdfs.HdfsExistsError(f"{path} already exists on HDFS")
-        self._call("mkdirs", path, self._parent_mode(path), False)
+        self._make_directory(path, self._parent_mode(path))
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
         """Create a directory and its missing parents.
@@ -54,9 +54,18 @@ class HdfsFiles:
         """
         if mode is None:
             self._call("mkdirs", path, 0o755, True)
-        else:
+        elif not self.exists(path):
             self._call("mkdirs", _parent(path), 0o755, True)
-            self._call("mkdirs", path, mode, False)
+            self._make_directory(path, mode)
+
+    def _make_directory(self, path: str, mode: int) -> None:
+        self._call("mkdirs", path, mode, False)
+        self._undo_umask(path, mode)
+
+    def _undo_umask(self, path: str, mode: int) -> None:
+        """Set the mode of a new path again, because Hadoop's umask may have restricted it."""
+        if mode & 0o077:  # a private path needs no second request
+            self._call("set_permission", path, mode)
 
     def _parent_mode(self, path: str) -> int:
         return int(self._call("get_file_info", _parent(path)).permission) & 0o775
@@ -116,6 +125,7 @@ class HdfsFiles:
         mode = self._parent_mode(path) & 0o644
         options = WriteOptions(overwrite=False, create_parent=False, permission=mode)
         file = _NewFile(path, self._call("create", path, options))
+        self._undo_umask(path, mode)
         return remote.writer(path, file, self._timeout)
 
     def open(self, path: str) -> BinaryIO:
@@ -206,7 +216,7 @@ class _NewFile:
             thread.join(delay_s)
             if not thread.is_alive():
                 break
-            with suppress(FlowyarnError, OSError, RuntimeError):  # the writer reports real failures
+            with suppress(FlowyarnError, *hdfs.native_errors()):  # the writer reports real failures
                 if self._size and self._close_if_complete():
                     return
         thread.join()

@@ -6,7 +6,6 @@ Only a few keys are interpreted, mainly those for service addresses, security an
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import zipfile
 from collections.abc import Mapping
@@ -33,9 +32,6 @@ from flowyarn.hadoop.security.tokens import FILE_VARIABLE, Token
 from flowyarn.system.user import PROXY_USER_VARIABLE, user_name
 
 _FILES = ("core-default.xml", "core-site.xml", "hdfs-site.xml", "yarn-site.xml")
-_VARIABLE = re.compile(r"\$\{([^${}\s]+)\}")
-#: The maximum number of `${variable}` substitutions in one value. Hadoop has the same limit.
-_SUBSTITUTIONS_MAX = 20
 
 _RM_PORT, _RM_WEB_PORT, _RM_WEB_PORT_TLS = 8032, 8088, 8090
 
@@ -117,15 +113,7 @@ class HadoopConfiguration:
 
     def get(self, key: str, default: str = "") -> str:
         """Return the value of `key`, or `default` if it is not set, with variables substituted."""
-        text = self.values.get(key, default)
-        for _ in range(_SUBSTITUTIONS_MAX):
-            match = _VARIABLE.search(text)
-            if match is None:
-                break
-            name = match[1]
-            value = self.values.get(name) or os.environ.get(name.removeprefix("env."), "")
-            text = text[: match.start()] + value + text[match.end() :]
-        return text.strip()
+        return site_files.substituted(self.values.get(key, default), self.values)
 
     @property
     def default_fs(self) -> str:

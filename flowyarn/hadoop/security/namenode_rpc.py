@@ -1,7 +1,7 @@
 """Fetches delegation tokens and the address of the KMS from a NameNode over Hadoop RPC.
 
-hdfs-native does not provide these calls, and WebHDFS issues tokens only if HTTP authentication uses
-Kerberos.
+hdfs-native does not expose the address of the KMS, and WebHDFS issues tokens only if HTTP
+authentication uses Kerberos.
 
 A frame consists of a four-byte length followed by length-prefixed messages. If the cluster protects
 its RPC (`hadoop.rpc.protection`), frames are wrapped in SASL messages.

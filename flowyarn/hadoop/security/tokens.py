@@ -127,8 +127,8 @@ class Credentials:
     def named(self, name_nodes: Mapping[str, str]) -> Credentials:
         """Return a copy that also lists each NameNode's token under the NameNode's host name.
 
-        Hadoop identifies the token by the NameNode's IP address, but hdfs-native looks it up by the
-        "host:port" in the URL.
+        Hadoop identifies the token by the NameNode's IP address, but the old hdfs-native inside
+        `deltalake` 1.7 looks it up by the "host:port" in the URL.
 
         Args:
             name_nodes: A mapping from "host:port" to "address:port".

@@ -120,9 +120,8 @@ class YarnContainer:
     def _name_tokens(self) -> None:
         """Add host name aliases to the container's HDFS delegation tokens.
 
-        Hadoop identifies a token by the NameNode's IP address, but the hdfs-native client looks it
-        up by host name. The result is written to a new file, because skein (the library that runs
-        the YARN application) uses the original token file.
+        See `Credentials.named` for the reason. The result is written to a new file, because skein
+        (the library that runs the YARN application) uses the original token file.
         """
         credentials = container_credentials()
         if not credentials.tokens:

@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from hdfs_native.error import HdfsError, InvalidArgument, RPCError
 
 from flowyarn.errors import AuthenticationError, ClusterUnreachableError, ConfigurationError
 from flowyarn.hadoop import hdfs
@@ -18,36 +19,29 @@ from flowyarn.hadoop.hdfs import (
 )
 from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE
 
+SAFE_MODE = RPCError("RPC error: org.apache.hadoop.hdfs.server.namenode.SafeModeException Cannot")
+
 
 @pytest.mark.parametrize(
     ("error", "kind", "words"),
     [
         (FileNotFoundError("/x"), HdfsNotFoundError, "does not exist"),
+        (SAFE_MODE, SafeModeError, "safe mode"),
         (
-            RuntimeError(
-                'RPCError("org.apache.hadoop.hdfs.server.namenode.SafeModeException", "Cannot")'
-            ),
-            SafeModeError,
-            "safe mode",
-        ),
-        (
-            RuntimeError(
-                'RPCError("org.apache.hadoop.security.AccessControlException", '
-                '"Permission denied: user=a, access=WRITE, inode=\\"/\\"\\n\\tat org.x")'
-            ),
+            PermissionError('Permission denied: user=a, access=WRITE, inode="/"\n\tat org.x'),
             HdfsPermissionError,
             "denies",
         ),
         (
-            RuntimeError(
-                'RPCError("org.apache.hadoop.hdfs.protocol.DSQuotaExceededException", "The '
-                'DiskSpace quota of /user/a is exceeded: quota = 1 B\\n\\tat org.x")'
+            RPCError(
+                "RPC error: org.apache.hadoop.hdfs.protocol.DSQuotaExceededException The "
+                "DiskSpace quota of /user/a is exceeded: quota = 1 B\n\tat org.x"
             ),
             HdfsQuotaError,
             "quota",
         ),
         (OSError("Connection refused (os error 111)"), ClusterUnreachableError, "reached"),
-        (RuntimeError('InvalidArgument("No NameNode hosts found")'), ConfigurationError, "known"),
+        (InvalidArgument("invalid argument: No NameNode hosts found"), ConfigurationError, "known"),
     ],
 )
 def test_hdfs_client_errors_become_flowyarn_errors_without_java_stack_traces(
@@ -57,16 +51,13 @@ def test_hdfs_client_errors_become_flowyarn_errors_without_java_stack_traces(
     assert type(ours) is kind
     assert words in ours.message
     assert "\tat " not in str(ours)
-    assert "RPCError" not in str(ours) and '\\"' not in str(ours)
+    assert "RPC error" not in str(ours) and "org.apache" not in str(ours)
 
 
 def test_permission_error_hints_at_missing_home_directory() -> None:
-    template = (
-        'RPCError("org.apache.hadoop.security.AccessControlException", "Permission denied: '
-        'user=a, access=WRITE, inode=\\"{}\\":root:supergroup:drwxr-xr-x\\n\\tat org.x")'
-    )
+    template = 'Permission denied: user=a, access=WRITE, inode="{}":root:supergroup:drwxr-xr-x'
     home, other = (
-        translated(RuntimeError(template.format(path)), "x") for path in ("/user", "/data")
+        translated(PermissionError(template.format(path)), "x") for path in ("/user", "/data")
     )
     assert home.detail == (
         'Permission denied: user=a, access=WRITE, inode="/user":root:supergroup:drwxr-xr-x'
@@ -126,10 +117,9 @@ def test_failed_atomic_write_cleans_up_unless_the_deletion_would_wait_too(
 @pytest.mark.parametrize(
     "message",
     [
-        'GSSAPIError(589824, 39756033, "No credentials were supplied")',
+        "GSSAPI error: GSS_S_NO_CRED 39756033 No credentials were supplied",
         "No valid SASL mechanism found",
-        'FatalRPCError("org.apache.hadoop.security.token.SecretManager$InvalidToken", "token is '
-        'expired")',
+        "fatal RPC error: org.apache.hadoop.security.token.SecretManager$InvalidToken is expired",
     ],
 )
 def test_authentication_error_reports_whether_a_kerberos_ticket_or_a_token_is_missing(
@@ -137,14 +127,14 @@ def test_authentication_error_reports_whether_a_kerberos_ticket_or_a_token_is_mi
 ) -> None:
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/none")
     monkeypatch.delenv(FILE_VARIABLE, raising=False)
-    client = translated(RuntimeError(message), "hdfs://h/x")
+    client = translated(HdfsError(message), "hdfs://h/x")
     assert isinstance(client, AuthenticationError) and "no Kerberos ticket" in client.message
     monkeypatch.setenv(FILE_VARIABLE, "a file of tokens")
-    container = translated(RuntimeError(message), "hdfs://h/x")
+    container = translated(HdfsError(message), "hdfs://h/x")
     assert isinstance(container, AuthenticationError) and "token for HDFS" in container.message
     assert container.suppresses_restarts and "login.keytab" in (container.hint or "")
     monkeypatch.setenv(RENEWED_VARIABLE, "1")
-    renewed = translated(RuntimeError(message), "hdfs://h/x")
+    renewed = translated(HdfsError(message), "hdfs://h/x")
     assert isinstance(renewed, AuthenticationError) and "token for HDFS" in renewed.message
     assert not renewed.suppresses_restarts and "login.keytab" not in (renewed.hint or "")
 
@@ -152,7 +142,6 @@ def test_authentication_error_reports_whether_a_kerberos_ticket_or_a_token_is_mi
 def test_operation_is_retried_until_a_timeout_while_hdfs_is_in_safe_mode(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    message = 'RPCError("org.apache.hadoop.hdfs.server.namenode.SafeModeException", "Cannot")'
     tries: list[str] = []
     pauses: list[float] = []
 
@@ -165,7 +154,7 @@ def test_operation_is_retried_until_a_timeout_while_hdfs_is_in_safe_mode(
         def mkdir(self, path: str) -> str:
             tries.append(path)
             if len(tries) < 3 or path == "/never":
-                raise RuntimeError(message)
+                raise SAFE_MODE
             return path
 
     monkeypatch.setattr(time, "sleep", pauses.append)

@@ -7,11 +7,12 @@ import time
 from typing import BinaryIO
 
 import pytest
+from hdfs_native.error import DataTransferError
 
 from flowyarn.errors import ClusterUnreachableError
 from flowyarn.hadoop import hdfs
 
-BROKEN = hdfs.translated(RuntimeError('DataTransferError("connection closed")'), "hdfs:///a")
+BROKEN = hdfs.translated(DataTransferError("data transfer error: closed"), "hdfs:///a")
 REFUSED = hdfs.translated(OSError("Connection refused (os error 111)"), "hdfs:///a")
 
 

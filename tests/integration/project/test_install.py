@@ -127,3 +127,7 @@ def test_only_the_development_environment_is_pinned(checkout: Path) -> None:
     pins = {pin.name: str(pin.specifier) for pin in map(Requirement, constraints)}
     assert pins["skein"] == "==0.8.2"
     assert {"boto3", "botocore", "numpy"} <= set(pins)  # indirect, or with a marker
+
+    (checkout / ".ci/requirements.txt").write_text("skein==1.0 \\\n")
+    assert pip_calls(checkout) == ""
+    assert " -r " in pip_calls(checkout, "--dev")

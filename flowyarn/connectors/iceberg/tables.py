@@ -69,11 +69,15 @@ class IcebergCatalogBackend(WritableCatalogBackend):
         return [self._default, *sorted(set(names) - {self.stored_name(self._default)})]
 
     def has_database(self, name: str) -> bool:
-        if self.stored_name(name) == self.stored_name(self._default):
-            return True  # the first CREATE TABLE creates it
-        # `databases()` omits nested namespaces, such as `a.b` in a JDBC catalog.
+        if super().has_database(name):
+            return True
+        # `databases()` omits nested namespaces, such as `a.b` in a JDBC catalog. Search a list,
+        # because that catalog's `namespace_exists` ignores surrounding spaces and sometimes case.
+        parent = name.rpartition(".")[0]
         with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
-            return self._catalog.namespace_exists(name)
+            if not parent or not self._catalog.namespace_exists(parent):
+                return False
+            return name in map(".".join, self._catalog.list_namespaces(parent))
 
     def tables(self, database: str) -> list[str]:
         with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):

@@ -1,8 +1,8 @@
 """Client for the Hive Metastore, which stores table definitions and file locations.
 
 The client uses the Thrift interface of Hive 2.3 to 4.0. `hive-site.xml` specifies the server
-address and whether Kerberos is required. `creation.py` creates databases and tables, which needs a
-lock.
+address and whether Kerberos is required. The requests that create directories are in `creation.py`,
+because they need a lock.
 """
 
 from __future__ import annotations

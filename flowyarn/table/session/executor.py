@@ -504,8 +504,9 @@ class StatementExecutor:
                 )
             if existed and owner is not None:
                 owner.drop_database(name, node.cascade)
-            databases = self._catalogs.databases_of(catalog)  # refreshes an external catalog's list
-            databases[:] = [database for database in databases if database != name]
+            names = {name, name if owner is None else owner.stored_name(name)}
+            databases = self._catalogs.databases[catalog]
+            databases[:] = [database for database in databases if database not in names]
         for path in list(self._catalogs.entries):
             if path[: len(prefix)] == prefix:
                 self._catalogs.discard(path)

@@ -106,3 +106,14 @@ def test_jdbc_catalog_respects_case_and_finds_a_name_with_a_dot(tmp_path: Path) 
     assert values(tables, "SELECT id FROM `shop.eu`.Orders") == [0, 1]
     with pytest.raises(SqlError, match="does not exist"):
         tables.execute_sql("SELECT id FROM `shop.eu`.orders")
+    for name in (" shop.eu", "shop.eu ", "SHOP.eu", "SHOP"):
+        with pytest.raises(SqlError, match="does not exist"):
+            tables.execute_sql(f"DROP DATABASE `{name}` CASCADE")
+    assert values(tables, "SHOW TABLES FROM `shop.eu`") == ["Orders"]
+
+
+def test_default_database_can_be_dropped(options: dict[str, str]) -> None:
+    database, first = f"Shop{uuid4().hex}", session(options)
+    first.execute_sql(f"CREATE DATABASE {database}")
+    session({**options, "default-database": database}).execute_sql(f"DROP DATABASE {database}")
+    assert database.lower() not in first.list_databases()

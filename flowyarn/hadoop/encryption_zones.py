@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 #: The part of the message with which hdfs-native rejects an encrypted file if it knows no KMS.
 _NO_PROVIDER: Final = "no KMS provider is configured"
 _PROVIDER_KEY: Final = "hadoop.security.key.provider.path"
+#: A configuration directory without files. hdfs-native would also read `mapred-site.xml` and
+#: `yarn-site.xml`, which do not affect Hadoop's HDFS client.
+_NO_FILES: Final = os.devnull
 #: The delay between attempts to reach the KMS, in seconds.
 _PAUSE_S: Final = 1.0
 
@@ -36,7 +39,7 @@ class ZoneClient(Client):
 
     Args:
         url: The URL of the file system.
-        settings: The settings for hdfs-native.
+        settings: All settings for hdfs-native, which reads no configuration file.
         site: The Hadoop configuration.
         retry_timeout_s: The time to wait for an unavailable KMS.
     """
@@ -44,7 +47,7 @@ class ZoneClient(Client):
     def __init__(
         self, url: str, settings: Mapping[str, str], site: Mapping[str, str], retry_timeout_s: float
     ) -> None:
-        super().__init__(url, {**settings, _PROVIDER_KEY: ""})
+        super().__init__(url, {**settings, _PROVIDER_KEY: ""}, _NO_FILES)
         self._url, self._settings, self._site = url, settings, site
         self._retry_timeout_s = retry_timeout_s
         self._lock = threading.Lock()
@@ -108,7 +111,7 @@ class ZoneClient(Client):
             )
         relay = KmsRelay(Kms(uris[0], self._site))
         with _without_http_proxy(HOST):
-            return Client(self._url, {**self._settings, _PROVIDER_KEY: relay.uri}), relay
+            return Client(self._url, {**self._settings, _PROVIDER_KEY: relay.uri}, _NO_FILES), relay
 
 
 @contextmanager

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import ctypes
 import functools
+import io
 import os
 import re
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar
@@ -28,7 +29,7 @@ from flowyarn.errors import (
 )
 from flowyarn.hadoop import viewfs
 from flowyarn.hadoop.security.gssapi import GssError
-from flowyarn.hadoop.security.identity import apply_proxy_user, impersonation_error
+from flowyarn.hadoop.security.identity import apply_proxy_user, impersonation_error, uses_kerberos
 from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, to_authentication_error
 from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE, name_nodes
 from flowyarn.system.dead_connections import detect_dead_connections
@@ -162,11 +163,7 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     data_nodes = _DATA_NODE_ADDRESSES if address is None else [address]
     detect_dead_connections(data_nodes, _data_node_timeout_s())
     settings = {
-        # hdfs-native reads the files itself, but resolves neither `xi:include` nor variables.
-        **{key: value for key, value in site.items() if value},
-        # Like Hadoop's client, accept every NameNode principal that matches the `.pattern` of this
-        # key. hdfs-native would expect this principal of all nameservices.
-        "dfs.namenode.kerberos.principal": "",
+        **_native_settings(site),
         "dfs.client.failover.max.attempts": str(max(1, tries)),
         "dfs.client.failover.sleep.max.millis": str(_PAUSE_MS),
     }
@@ -176,6 +173,25 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     instance: AbstractFileSystem = _class(scheme)(host, port, settings, site)
     os.register_at_fork(after_in_child=functools.partial(_abandon, instance))
     return instance
+
+
+def client_settings(url: str) -> dict[str, str] | None:
+    """Return the settings for a library that embeds hdfs-native, or None if `url` is not HDFS."""
+    return _native_settings(_read_site()) if urlsplit(url).scheme in SCHEMES else None
+
+
+def _native_settings(site: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings with which hdfs-native interprets `site` as Hadoop's client does.
+
+    hdfs-native can read the files itself, but resolves neither `xi:include` nor variables.
+    """
+    settings = {key: value for key, value in site.items() if value}
+    # Hadoop accepts every principal that matches this key's `.pattern`. hdfs-native does so only
+    # without the key, and otherwise requires this one principal from every nameservice.
+    settings["dfs.namenode.kerberos.principal"] = ""
+    if not uses_kerberos(site):  # Hadoop then ignores the key, but hdfs-native refuses to connect
+        settings["hadoop.rpc.protection"] = "authentication"
+    return settings
 
 
 def _abandon(instance: AbstractFileSystem) -> None:
@@ -354,6 +370,12 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         )
     if _AUTHENTICATION_FAILURE.search(text):
         return _authentication_error(path, first)
+    if "SIMPLE authentication is disabled" in text:
+        return ConfigurationError(
+            f"the Hadoop configuration requires Kerberos, but the NameNode of {path} has none",
+            hint="to allow this, set ipc.client.fallback-to-simple-auth-allowed to true in "
+            "core-site.xml, and let hadoop.rpc.protection include authentication",
+        )
     if "AuthorizationException" in text and proxy_user():
         return impersonation_error("HDFS", first)
     if "AccessControlException" in text or isinstance(error, PermissionError):
@@ -590,14 +612,34 @@ def _input_class() -> type[Any]:
     return Input
 
 
+@functools.cache
+def _output_class() -> type[Any]:
+    from hdfs_native import FileWriter
+
+    class Output(FileWriter):
+        """A file writer that, like a local file, counts as closed even if `close` has failed."""
+
+        def close(self) -> None:
+            """Complete the file."""
+            try:
+                super().close()
+            except FlowyarnError:
+                # Otherwise the finalizer would fail again, which Python 3.13 prints to stderr.
+                io.RawIOBase.close(self)
+                raise
+
+    return Output
+
+
 def _opening(method: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(method)
     def call(self: Any, path: str, *args: Any, **kwargs: Any) -> Any:
         file = method(self, path, *args, **kwargs)
         raw = getattr(file, "raw", file)  # the file may be wrapped in a buffer
         query = functools.partial(self.info, path)
-        raw.inner = _OpenFile(raw.inner, self.unstrip_protocol(path), query)
-        return _input_class()(raw.inner) if raw.readable() else file
+        wrapper = _input_class() if raw.readable() else _output_class()
+        io.RawIOBase.close(raw)  # keeps its finalizer from closing the native file
+        return wrapper(_OpenFile(raw.inner, self.unstrip_protocol(path), query))
 
     return call
 

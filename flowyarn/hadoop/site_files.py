@@ -11,10 +11,12 @@ from urllib.parse import unquote, urlsplit
 from xml.etree import ElementTree
 
 from flowyarn.errors import ConfigurationError
+from flowyarn.system.user import user_name
 
 _INCLUDE: Final = "{http://www.w3.org/2001/XInclude}include"
 _FALLBACK: Final = "{http://www.w3.org/2001/XInclude}fallback"
 _VARIABLE: Final = re.compile(r"\$\{([^${}\s]+)\}")
+_ENVIRONMENT_VARIABLE: Final = re.compile(r"env\.(?P<name>.+?)((?P<operator>:?-)(?P<default>.*))?")
 #: The maximum number of `${variable}` substitutions in one value. Hadoop has the same limit.
 _SUBSTITUTIONS_MAX: Final = 20
 
@@ -30,21 +32,38 @@ def read(path: Path) -> dict[str, str]:
     return dict(_properties(_parse(path), (path,)))
 
 
-def substituted(text: str, properties: Mapping[str, str]) -> str:
-    """Replace each `${name}` in a value with that property or environment variable.
+def substituted(text: str, properties: Mapping[str, str], *, removes_unknown: bool = False) -> str:
+    """Replace the variables in a value, as Hadoop's `Configuration.get` does.
+
+    A variable is a property, `${user.name}`, `${user.home}` or `${env.NAME}`. The last can have a
+    default after `-` (if unset) or `:-` (if unset or empty). An unknown variable is left unchanged
+    and ends the substitution, unless `removes_unknown` is set.
 
     Example:
-        >>> substituted("nn/_HOST@${realm}", {"realm": "EXAMPLE.COM"})
+        >>> substituted("nn/${env.NO_SUCH_NAME:-_HOST}@${realm}", {"realm": "EXAMPLE.COM"})
         'nn/_HOST@EXAMPLE.COM'
     """
     for _ in range(_SUBSTITUTIONS_MAX):
         match = _VARIABLE.search(text)
         if match is None:
             break
-        name = match[1]
-        value = properties.get(name) or os.environ.get(name.removeprefix("env."), "")
-        text = text[: match.start()] + value + text[match.end() :]
+        value = _value_of(match[1], properties)
+        if value is None and not removes_unknown:
+            break
+        text = text[: match.start()] + (value or "") + text[match.end() :]
     return text.strip()
+
+
+def _value_of(variable: str, properties: Mapping[str, str]) -> str | None:
+    if match := _ENVIRONMENT_VARIABLE.fullmatch(variable):
+        value = os.environ.get(match["name"])
+        has_no_value = value is None or (not value and match["operator"] == ":-")
+        return match["default"] if has_no_value else value
+    if variable == "user.name":
+        return user_name()
+    if variable == "user.home":
+        return os.path.expanduser("~")
+    return properties.get(variable)
 
 
 def has_includes(path: Path) -> bool:

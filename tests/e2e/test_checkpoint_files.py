@@ -108,22 +108,66 @@ for name in ("private", "shared"):
 """
 
 
-@pytest.mark.parametrize("umask", [0o077, 0o002])
-def test_umask_applies_to_output_but_not_to_checkpoints(
-    place: Place, hadoop: Hadoop, umask: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def run_with_site(
+    hadoop: Hadoop, conf_dir: Path, changes: dict[str, str], program: str, place: Place
+) -> subprocess.CompletedProcess[str]:
+    """Run a program with the cluster's configuration and further settings."""
     site = {
         **site_files.read(hadoop.conf_dir / "core-site.xml"),
         **site_files.read(hadoop.conf_dir / "hdfs-site.xml"),
-        "company.umask": f"{umask:03o}",
-        "fs.permissions.umask-mode": "${company.umask}",
-        "dfs.blocksize": "",
+        **changes,
     }
-    (tmp_path / "core-site.xml").write_bytes(site_files.content(site))
-    with monkeypatch.context() as patch:
-        patch.setenv("HADOOP_CONF_DIR", str(tmp_path))
-        command = [sys.executable, "-c", WRITES_WITH_SITE, place.directory]
-        subprocess.run(command, check=True, timeout=DEADLINE_S)
+    (conf_dir / "core-site.xml").write_bytes(site_files.content(site))
+    return subprocess.run(
+        [sys.executable, "-c", program, place.directory],
+        env={**os.environ, "HADOOP_CONF_DIR": str(conf_dir)},
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_S,
+    )
+
+
+#: Settings that Hadoop's client accepts, but that hdfs-native rejects if it reads them itself.
+UNUSUAL_SITE = {
+    "company.umask": "027",
+    "fs.permissions.umask-mode": "${company.umask}",
+    "dfs.replication": "${env.NO_SUCH_NAME:-1}",
+    "dfs.blocksize": "",
+    "hadoop.rpc.protection": "privacy",
+}
+
+WRITES_DELTA = """
+import sys, pyarrow as pa
+from flowyarn.connectors.delta.log import open_or_create
+print(open_or_create(sys.argv[1], pa.schema([("id", pa.int64())]), [], {}).version())
+"""
+
+
+def test_delta_accepts_the_settings_that_hadoop_accepts(
+    place: Place, hadoop: Hadoop, tmp_path: Path
+) -> None:
+    result = run_with_site(hadoop, tmp_path, UNUSUAL_SITE, WRITES_DELTA, place)
+    assert result.stdout == "0\n", result.stderr
+
+
+def test_kerberos_client_needs_permission_to_use_an_unsecured_hdfs(
+    place: Place, hadoop: Hadoop, tmp_path: Path
+) -> None:
+    key = "ipc.client.fallback-to-simple-auth-allowed"
+    site = {"hadoop.security.authentication": "kerberos"}
+    assert key in run_with_site(hadoop, tmp_path, site, WRITES_WITH_SITE, place).stderr
+    result = run_with_site(hadoop, tmp_path, site | {key: "true"}, WRITES_WITH_SITE, place)
+    assert result.returncode == 0, result.stderr
+
+
+@pytest.mark.parametrize("umask", [0o077, 0o002])
+def test_umask_applies_to_output_but_not_to_checkpoints(
+    place: Place, hadoop: Hadoop, umask: int, tmp_path: Path
+) -> None:
+    (tmp_path / "mapred-site.xml").write_text("not XML")
+    site = UNUSUAL_SITE | {"company.umask": f"{umask:03o}"}
+    result = run_with_site(hadoop, tmp_path, site, WRITES_WITH_SITE, place)
+    assert result.returncode == 0, result.stderr
     directory = urlsplit(place.directory).path
     statuses = hdfs.filesystem(place.directory).client.list_status(directory, True)
     assert {status.path.removeprefix(directory): status.permission for status in statuses} == {
@@ -241,16 +285,18 @@ def test_garbage_collection_of_failed_writer_does_not_wait_for_name_node(
 ) -> None:
     name_node = listener_of(hadoop.default_fs)
     command = [sys.executable, "-c", COLLECTS_FAILED_WRITER, place.path("file"), kind]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe) as program:
         try:
             assert program.stdout and program.stdout.readline() == b"failed\n"
             os.kill(name_node, signal.SIGSTOP)
             wait_until(lambda: is_stopped(name_node), "all threads of the NameNode have stopped")
-            program.communicate(b"\n", DEADLINE_S)
+            _, stderr = program.communicate(b"\n", DEADLINE_S)
         finally:
             os.kill(name_node, signal.SIGCONT)
             program.kill()
     assert program.returncode == 0
+    assert b"Exception ignored" not in stderr
 
 
 def test_close_waits_for_hung_data_node_and_loses_nothing(place: Place, hadoop: Hadoop) -> None:

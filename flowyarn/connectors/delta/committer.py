@@ -147,7 +147,7 @@ class DeltaCommitter(Committer):
         if RETENTION not in self._table.metadata().configuration:
             return list(files)
         with log.translated("reading", self._path, OutputError):
-            current_paths = log.data_file_paths(self._table, self._path)
+            current_paths = set(self._table.file_uris())
         return not_committed(files, current_paths)
 
     def _add(self, files: Sequence[DataFile], commit: CommitProperties) -> None:

@@ -13,7 +13,6 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import unquote
 
 from flowyarn.connectors.lake.fields import ELEMENT, KEY, VALUE, StoredField
 from flowyarn.connectors.lake.options import COMPACTION
@@ -24,6 +23,7 @@ from flowyarn.errors import (
     MissingInputError,
     OutputTargetError,
 )
+from flowyarn.hadoop import hdfs
 from flowyarn.io import filesystems as fs
 from flowyarn.system.extras import install_hint
 
@@ -110,10 +110,11 @@ def open_table(path: str, version: int | str | None = None) -> DeltaTable:
     check_installed()
     from deltalake import DeltaTable
 
+    settings = hdfs.client_settings(path)
     with translated("opening", path, InputError):
         if not isinstance(version, str):
-            return DeltaTable(path, version=version)
-        table = DeltaTable(path)
+            return DeltaTable(path, version=version, storage_options=settings)
+        table = DeltaTable(path, storage_options=settings)
         number = version_at(table, path, point_in_time(version))
         if number is None:
             raise InputError(
@@ -127,17 +128,6 @@ def open_table(path: str, version: int | str | None = None) -> DeltaTable:
 def commit_path(path: str, version: int) -> str:
     """Return the path of a version's commit file in the table at `path`."""
     return fs.join(path, LOG_DIRECTORY, f"{version:020}.json")
-
-
-def data_file_paths(table: DeltaTable, path: str) -> set[str]:
-    """Return the paths of the current data files, each starting with the table's `path`.
-
-    `DeltaTable.file_uris` may spell the table's path differently, because it resolves links.
-    """
-    import pyarrow as pa
-
-    names = pa.table(table.get_add_actions())["path"].to_pylist()
-    return {fs.join(path, unquote(name)) for name in names}
 
 
 def version_at(table: DeltaTable, path: str, moment: datetime) -> int | None:
@@ -213,6 +203,7 @@ def _create_unless_exists(
             mode="ignore",
             partition_by=list(partition_keys),
             configuration=properties,
+            storage_options=hdfs.client_settings(path),
             # A retry would commit version 1, which replaces the other writer's schema and table ID.
             commit_properties=CommitProperties(max_commit_retries=0),
             raise_if_key_not_exists=False,

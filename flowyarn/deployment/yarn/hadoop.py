@@ -113,7 +113,9 @@ class HadoopConfiguration:
 
     def get(self, key: str, default: str = "") -> str:
         """Return the value of `key`, or `default` if it is not set, with variables substituted."""
-        return site_files.substituted(self.values.get(key, default), self.values)
+        # A container's launch script would fail at a variable such as `${hdp.version}`.
+        text, variables = self.values.get(key, default), {**os.environ, **self.values}
+        return site_files.substituted(text, variables, removes_unknown=True)
 
     @property
     def default_fs(self) -> str:

@@ -98,7 +98,7 @@ class DeltaCommitter(Committer):
         committed_id = self._last_committed_id(sink_id)
         files = [file for file in committables if file.checkpoint_id > committed_id]
         if committed_id == 0 and files:
-            files = self._uncommitted_files(files)
+            files = self._uncommitted_files(sink_id, files)
         are_changes = any([file.keys for file in committables])
         try:
             with log.translated("writing to", self._path, OutputError):
@@ -137,7 +137,7 @@ class DeltaCommitter(Committer):
             self._table.update_incremental()
             return self._table.transaction_version(sink_id) or 0
 
-    def _uncommitted_files(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def _uncommitted_files(self, sink_id: str, files: Sequence[DataFile]) -> list[DataFile]:
         """Return the files that are not committed yet, when the table has no record of the sink.
 
         The record (a Delta transaction ID) may have expired if the table sets `RETENTION`. In that
@@ -147,7 +147,7 @@ class DeltaCommitter(Committer):
         if RETENTION not in self._table.metadata().configuration:
             return list(files)
         with log.translated("reading", self._path, OutputError):
-            current_paths = set(self._table.file_uris())
+            current_paths = log.files_of_sink(self._table, self._path, sink_id)
         return not_committed(files, current_paths)
 
     def _add(self, files: Sequence[DataFile], commit: CommitProperties) -> None:

@@ -130,6 +130,16 @@ def commit_path(path: str, version: int) -> str:
     return fs.join(path, LOG_DIRECTORY, f"{version:020}.json")
 
 
+def files_of_sink(table: DeltaTable, path: str, sink_id: str) -> set[str]:
+    """Return the table's current data files that are in a sink's directory below `path`."""
+    directory = fs.join(path, sink_id)
+    if not fs.names(directory):
+        return set()  # listing the files of a large table takes seconds
+    # A URI may spell the table's path differently, because `deltalake` resolves links.
+    parts = [uri.rpartition(f"/{sink_id}/") for uri in table.file_uris()]
+    return {fs.join(directory, name) for _, separator, name in parts if separator}
+
+
 def version_at(table: DeltaTable, path: str, moment: datetime) -> int | None:
     """Return the last version committed at or before `moment`, or None if there is none.
 

@@ -243,18 +243,9 @@ class DeltaSink(ReplaceableSink):
                 if RETENTION in table.metadata().configuration:
                     return  # the record of the sink's commits may have expired, so keep all files
                 # A log that was rebuilt from the data files lists them without the sink's commits.
-                paths |= self._listed_files(table, sink_id)
+                paths |= log.files_of_sink(table, self.path, sink_id)
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
         logger.info("Removed abandoned files count=%d table=%s", count, self.path)
-
-    def _listed_files(self, table: DeltaTable, sink_id: str) -> set[str]:
-        """Return the table's current data files that are in a sink's directory."""
-        directory = fs.join(self.path, sink_id)
-        if not fs.names(directory):
-            return set()  # listing the files of a large table takes seconds
-        # A URI may spell the table's path differently, because `deltalake` resolves links.
-        parts = [uri.rpartition(f"/{sink_id}/") for uri in table.file_uris()]
-        return {fs.join(directory, name) for _, separator, name in parts if separator}
 
 
 class _DeltaLayout(Layout):

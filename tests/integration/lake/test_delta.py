@@ -388,17 +388,22 @@ def test_sink_rejects_table_with_constraints(tmp_path: Path) -> None:
         env.execute()
 
 
-def test_expired_transaction_ids_cause_no_duplicates(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["my table", "link"])
+def test_expired_transaction_ids_cause_no_duplicates(tmp_path: Path, name: str) -> None:
     """Delta can be configured to expire the transaction IDs that track committed checkpoints."""
-    path = str(tmp_path)
+    (tmp_path / "my table/sink").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("my table")
+    path = str(tmp_path / name)
+    files = [DataFile("sink", 1, f"{path}/sink/1.parquet", 1)]
+    Path(files[0].path).touch()
     retention = {"delta.setTransactionRetentionDuration": "interval 0 days"}
+    write_deltalake(path, pa.table({"id": [1]}), configuration=retention)
+    assert not DeltaCommitter(path, DeltaTable(path)).commit(files)
     old = CommitProperties(app_transactions=[Transaction("sink", 1, 1)])
-    write_deltalake(path, pa.table({"id": [1]}), configuration=retention, commit_properties=old)
-    [uri] = DeltaTable(path).file_uris()
-    committer = DeltaCommitter(path, DeltaTable(path))
+    write_deltalake(path, pa.table({"id": [2]}), mode="append", commit_properties=old)
     assert DeltaTable(path).transaction_version("sink") is None
-    assert not committer.commit([DataFile("sink", 1, uri, 1)])
-    assert len(DeltaTable(path).file_uris()) == 1
+    assert not DeltaCommitter(path, DeltaTable(path)).commit(files)
+    assert DeltaTable(path).version() == 2
 
 
 def test_repeated_commit_adds_no_duplicates_after_delta_log_cleanup(tmp_path: Path) -> None:

@@ -50,7 +50,7 @@ KAFKA_KEYTAB_FILE = "krb5-kafka.keytab"
 CLIENT_KRB5_FILE = "krb5-client.conf"
 SYSTEM_KRB5_PATH = "/etc/krb5.conf"
 #: The file with a container's copy of the Hadoop delegation tokens. Each container writes this file
-#: itself. A token is listed under every name of its NameNode, so that hdfs-native finds it.
+#: itself. A token is listed under every name of its NameNode, so that `deltalake` finds it.
 TOKENS_FILE = "hadoop-tokens"
 #: The file with the delegation tokens for the Hive Metastore and HBase. Like `SECRET_FILE`, it is
 #: shipped to all containers.

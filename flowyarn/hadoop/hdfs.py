@@ -186,10 +186,13 @@ def _native_settings(site: Mapping[str, str]) -> dict[str, str]:
     hdfs-native can read the files itself, but resolves neither `xi:include` nor variables.
     """
     settings = {key: value for key, value in site.items() if value}
-    # Hadoop accepts every principal that matches this key's `.pattern`. hdfs-native does so only
-    # without the key, and otherwise requires this one principal from every nameservice.
+    # Hadoop accepts any principal that matches `dfs.namenode.kerberos.principal.pattern`.
+    # hdfs-native uses the pattern only if the principal is empty.
     settings["dfs.namenode.kerberos.principal"] = ""
-    if not uses_kerberos(site):  # Hadoop then ignores the key, but hdfs-native refuses to connect
+    if not uses_kerberos(site):
+        # hdfs-native enables Kerberos for any other spelling, such as "SIMPLE".
+        settings["hadoop.security.authentication"] = "simple"
+        # Hadoop ignores this key without Kerberos, but hdfs-native refuses to connect.
         settings["hadoop.rpc.protection"] = "authentication"
     return settings
 
@@ -372,7 +375,8 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         return _authentication_error(path, first)
     if "SIMPLE authentication is disabled" in text:
         return ConfigurationError(
-            f"the Hadoop configuration requires Kerberos, but the NameNode of {path} has none",
+            f"the Hadoop configuration requires Kerberos, but the NameNode of {path} does not "
+            "use it",
             hint="to allow this, set ipc.client.fallback-to-simple-auth-allowed to true in "
             "core-site.xml, and let hadoop.rpc.protection include authentication",
         )
@@ -617,7 +621,7 @@ def _output_class() -> type[Any]:
     from hdfs_native import FileWriter
 
     class Output(FileWriter):
-        """A file writer that, like a local file, counts as closed even if `close` has failed."""
+        """A file writer whose finalizer does not repeat a failed `close`."""
 
         def close(self) -> None:
             """Complete the file."""

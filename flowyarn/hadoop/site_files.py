@@ -35,9 +35,9 @@ def read(path: Path) -> dict[str, str]:
 def substituted(text: str, properties: Mapping[str, str], *, removes_unknown: bool = False) -> str:
     """Replace the variables in a value, as Hadoop's `Configuration.get` does.
 
-    A variable is a property, `${user.name}`, `${user.home}` or `${env.NAME}`. The last can have a
-    default after `-` (if unset) or `:-` (if unset or empty). An unknown variable is left unchanged
-    and ends the substitution, unless `removes_unknown` is set.
+    A variable is a property, `${user.name}`, `${user.home}` or `${env.NAME}`. An environment
+    variable can have a default after `-` (if unset) or `:-` (if unset or empty). An unknown
+    variable is left unchanged and ends the substitution, unless `removes_unknown` is set.
 
     Example:
         >>> substituted("nn/${env.NO_SUCH_NAME:-_HOST}@${realm}", {"realm": "EXAMPLE.COM"})

@@ -134,6 +134,7 @@ UNUSUAL_SITE = {
     "dfs.replication": "${env.NO_SUCH_NAME:-1}",
     "dfs.blocksize": "",
     "hadoop.rpc.protection": "privacy",
+    "hadoop.security.authentication": "SIMPLE",
 }
 
 WRITES_DELTA = """
@@ -148,6 +149,19 @@ def test_delta_accepts_the_settings_that_hadoop_accepts(
 ) -> None:
     result = run_with_site(hadoop, tmp_path, UNUSUAL_SITE, WRITES_DELTA, place)
     assert result.stdout == "0\n", result.stderr
+
+
+def test_new_files_have_the_replication_and_block_size_of_the_client(
+    place: Place, hadoop: Hadoop, tmp_path: Path
+) -> None:
+    site = {"dfs.replication": "2", "dfs.blocksize": "3m"}
+    for program in (WRITES_WITH_SITE, WRITES_DELTA):
+        result = run_with_site(hadoop, tmp_path, site, program, place)
+        assert result.returncode == 0, result.stderr
+    client = hdfs.filesystem(place.directory).client
+    statuses = client.list_status(urlsplit(place.directory).path, True)
+    files = [status for status in statuses if not status.isdir]
+    assert [(file.replication, file.blocksize) for file in files] == [(2, 3 << 20)] * 4
 
 
 def test_kerberos_client_needs_permission_to_use_an_unsecured_hdfs(

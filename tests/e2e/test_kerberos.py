@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,6 +11,8 @@ from company import JOB_SIZES, Company, application_of, running_company, succeed
 from deadline import DEADLINE_S
 from hadoop import wait_until
 from ledger import SUPERVISOR
+
+from flowyarn.hadoop import site_files
 
 
 @pytest.fixture(scope="module")
@@ -23,6 +26,25 @@ def test_submission_without_ticket_is_rejected(company: Company) -> None:
     result = company.alice.flow("run", *job, environ={"KRB5CCNAME": "FILE:/nonexistent"})
     assert result.returncode == 1
     assert "you have no Kerberos ticket" in result.stderr
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("pattern", "matches"), [("*/localhost@*", True), ("nn/*@*", False)])
+def test_name_node_must_match_the_principal_pattern_as_in_hadoop(
+    company: Company, pattern: str, matches: bool
+) -> None:
+    alice = company.alice
+    conf_dir = alice.work / f"conf-{matches}"
+    shutil.copytree(alice.environ["HADOOP_CONF_DIR"], conf_dir)
+    site = site_files.read(conf_dir / "hdfs-site.xml")
+    site["dfs.namenode.kerberos.principal"] = "other/_HOST@OTHER"
+    site["dfs.namenode.kerberos.principal.pattern"] = pattern
+    (conf_dir / "hdfs-site.xml").write_bytes(site_files.content(site))
+    listing = "from flowyarn.hadoop.hdfs import filesystem; filesystem('hdfs://').ls('/')"
+    for command in (("hdfs", "dfs", "-ls", "/"), ("python", "-c", listing)):
+        result = alice.run(*command, environ={"HADOOP_CONF_DIR": str(conf_dir)})
+        assert (result.returncode == 0) == matches, result.stderr
+        assert matches or pattern in result.stderr, result.stderr
 
 
 def test_per_job_cluster_keeps_writing_to_hdfs_after_job_manager_crash(company: Company) -> None:

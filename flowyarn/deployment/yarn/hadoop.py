@@ -113,7 +113,7 @@ class HadoopConfiguration:
 
     def get(self, key: str, default: str = "") -> str:
         """Return the value of `key`, or `default` if it is not set, with variables substituted."""
-        # A container's launch script would fail at a variable such as `${hdp.version}`.
+        # An unknown variable such as `${hdp.version}` would break a container's launch script.
         text, variables = self.values.get(key, default), {**os.environ, **self.values}
         return site_files.substituted(text, variables, removes_unknown=True)
 

@@ -580,6 +580,20 @@ def test_slots_create_and_extend_one_publication_concurrently(
 
 
 @pytest.mark.extended
+def test_start_survives_a_deadlock_with_a_migration(shop: Shop) -> None:
+    tables = shop.declare_new(2)
+    with closing(Database(shop.server.options(), OutputError).connect()) as migration:
+        migration.cursor().execute(f"LOCK {tables[1]} IN SHARE MODE")
+        shop.start(embedded())
+        shop.wait_for(lambda: shop.server.query("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        # PostgreSQL aborts the source's transaction, because it has waited longer.
+        migration.cursor().execute(f"LOCK {tables[0]} IN SHARE MODE")
+        migration.commit()
+    shop.await_copies()
+    shop.change(tables)
+
+
+@pytest.mark.extended
 def test_added_table_reads_partitions_published_via_root(shop: Shop) -> None:
     """The server describes the table before the position at which the added table starts."""
     root, query = f"{shop.slot}_root", shop.server.query

@@ -352,6 +352,29 @@ def test_job_canceled_while_waiting_for_open_transaction_leaves_no_replication_s
     assert objects_of(reader, database) == (0, 0)
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize("is_canceled", [False, True])
+def test_start_warns_while_maintenance_locks_the_table(
+    reader: Reader, is_canceled: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    table = reader.table("id int PRIMARY KEY")
+    database = reader.of(table)
+    with (
+        ThreadPoolExecutor() as threads,
+        replace(database.server, application_name="app").session() as maintenance,
+    ):
+        # VACUUM and CREATE INDEX CONCURRENTLY hold this lock.
+        maintenance.execute(f"BEGIN; LOCK {table} IN SHARE UPDATE EXCLUSIVE MODE".encode())
+        preparation = threads.submit(database.prepare, Startup())
+        await_condition(lambda: "Waiting for locks to add tables" in caplog.text)
+        reader.server.query(f"INSERT INTO {table} VALUES (1)")
+        if is_canceled:
+            database.release(None)
+            await_condition(preparation.done)
+    assert isinstance(preparation.exception(), InputError) == is_canceled
+    assert objects_of(reader, database) == ((0, 0) if is_canceled else (1, 1))
+
+
 def test_rejected_capture_of_a_parent_table_leaves_inheriting_tables_writable(
     reader: Reader,
 ) -> None:

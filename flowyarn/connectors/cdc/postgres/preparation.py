@@ -56,6 +56,12 @@ _WRITERS_SQL: Final = """
 SELECT string_agg(DISTINCT pid::text, ', ') FROM pg_locks
 WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted
 """
+#: Limits the transaction's wait for each lock. PostgreSQL cancels an autovacuum that holds the lock
+#: only after `deadlock_timeout`, so the limit is one second longer.
+_LIMIT_LOCK_WAITS_SQL: Final = """
+SELECT set_config('lock_timeout', least(setting::bigint + 1000, max_val::bigint)::text, true)
+FROM pg_settings WHERE name = 'deadlock_timeout'
+"""
 #: The time to wait for open transactions before logging a warning, in seconds.
 _OPEN_TRANSACTION_S: Final = 10.0
 #: The polling interval, in seconds, while waiting for open transactions to end or for the
@@ -252,6 +258,29 @@ class Preparation:
             if statement := self._publishing_statement(connection, tables):
                 self._create(connection, statement)
 
+    def _publish_when_unlocked(
+        self, connection: Connection[Any], tables: Sequence[PostgresTable]
+    ) -> None:
+        """Publish the tables, retrying with a warning after each lock timeout until the job ends.
+
+        Publishing a table waits for VACUUM, CREATE INDEX and DDL on it, which can take hours.
+        """
+        from psycopg.errors import DeadlockDetected, LockNotAvailable
+
+        outage = OutageLog(logger)
+        while True:
+            try:
+                with connection.transaction():
+                    connection.execute(_LIMIT_LOCK_WAITS_SQL)
+                    self.publish(connection, tables)
+                return
+            except (DeadlockDetected, LockNotAvailable):
+                outage.warn(
+                    "Waiting for locks to add tables to the publication publication=%s",
+                    self._slot.publication,
+                )
+                self._pause(_PAUSE_S)
+
     def _publishing_statement(
         self, connection: Connection[Any], tables: Sequence[PostgresTable]
     ) -> str | None:
@@ -304,7 +333,7 @@ class Preparation:
                 hint="set 'scan.startup.mode' = 'initial' to create the slot and take a snapshot "
                 "of the tables",
             )
-        self.publish(connection, tables)
+        self._publish_when_unlocked(connection, tables)
 
     def _create_slot(self, connection: Connection[Any], tables: Sequence[PostgresTable]) -> None:
         """Record this job as the owner, and create the publication and the slot."""
@@ -325,7 +354,7 @@ class Preparation:
             _value(connection, f"SELECT pg_drop_replication_slot('{slot.name}')")
         self._pause(0)
         slot.record_owner(connection, self._source_id)
-        self.publish(connection, tables)
+        self._publish_when_unlocked(connection, tables)
         # Creating the slot would block silently until open transactions end. Wait for them here
         # first, so that a long wait is logged as a warning.
         self._await_old_transactions(connection)

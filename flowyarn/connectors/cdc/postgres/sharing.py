@@ -163,7 +163,7 @@ class _Addition(_MemberPreparation):
         while True:
             try:
                 with connection.transaction():
-                    self.publish(connection, tables)
+                    self._publish_when_unlocked(connection, tables)
                     connection.execute(f"SET LOCAL lock_timeout = {_LOCK_TIMEOUT_MS}".encode())
                     for name in unpublished:
                         connection.execute(f"LOCK TABLE {name} IN SHARE MODE".encode(), ())

@@ -373,6 +373,12 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         )
     if _AUTHENTICATION_FAILURE.search(text):
         return _authentication_error(path, first)
+    if "does not match the configured Kerberos pattern" in text:
+        return ConfigurationError(
+            f"the NameNode of {path} has an unexpected Kerberos principal",
+            hint="check dfs.namenode.kerberos.principal.pattern in hdfs-site.xml, and the "
+            "NameNode's address",
+        )
     if "SIMPLE authentication is disabled" in text:
         return ConfigurationError(
             f"the Hadoop configuration requires Kerberos, but the NameNode of {path} does not "

@@ -41,10 +41,11 @@ def test_name_node_must_match_the_principal_pattern_as_in_hadoop(
     site["dfs.namenode.kerberos.principal.pattern"] = pattern
     (conf_dir / "hdfs-site.xml").write_bytes(site_files.content(site))
     listing = "from flowyarn.hadoop.hdfs import filesystem; filesystem('hdfs://').ls('/')"
-    for command in (("hdfs", "dfs", "-ls", "/"), ("python", "-c", listing)):
+    clients = {pattern: ("hdfs", "dfs", "-ls", "/"), "principal.pattern": ("python", "-c", listing)}
+    for error_text, command in clients.items():
         result = alice.run(*command, environ={"HADOOP_CONF_DIR": str(conf_dir)})
         assert (result.returncode == 0) == matches, result.stderr
-        assert matches or pattern in result.stderr, result.stderr
+        assert matches or error_text in result.stderr, result.stderr
 
 
 def test_per_job_cluster_keeps_writing_to_hdfs_after_job_manager_crash(company: Company) -> None:

@@ -219,7 +219,7 @@ def test_concurrent_committers_commit_files_once(tmp_path: Path) -> None:
     assert len(DeltaTable(path).file_uris()) == 3
     # Another committer commits between the check of the table and the commit.
     late = DeltaCommitter(path, DeltaTable(path))
-    late._uncommitted_files = late_commit = lambda files: committers[0].commit(files) or files  # type: ignore
+    late._uncommitted_files = late_commit = lambda _, files: committers[0].commit(files) or files  # type: ignore
     others = [DataFile("other", 1, f"{path}/other.parquet", 1)]
     left = late.commit(others)
     assert late_commit and left == others

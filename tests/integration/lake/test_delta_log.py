@@ -40,7 +40,10 @@ def scan(path: str) -> IncrementalScanResult:
 
 
 def commit(path: str) -> None:
-    sink(path).create_committer().commit([DataFile("sink", 1, f"{path}/rows.parquet", 1)])
+    file = Path(path, "sink", "rows.parquet")
+    file.parent.mkdir()
+    file.touch()
+    sink(path).create_committer().commit([DataFile("sink", 1, str(file), 1)])
 
 
 def clean_up(path: str) -> None:

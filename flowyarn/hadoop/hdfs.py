@@ -27,7 +27,7 @@ from flowyarn.errors import (
     ConfigurationError,
     FlowyarnError,
 )
-from flowyarn.hadoop import viewfs
+from flowyarn.hadoop import site_files, viewfs
 from flowyarn.hadoop.security.gssapi import GssError
 from flowyarn.hadoop.security.identity import apply_proxy_user, impersonation_error, uses_kerberos
 from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, to_authentication_error
@@ -212,8 +212,6 @@ def _check_process(owner_pid: int, path: str) -> None:
 
 def _read_site() -> dict[str, str]:
     """Return the settings in `core-site.xml` and `hdfs-site.xml`, with variables substituted."""
-    from flowyarn.hadoop import site_files
-
     directory = os.environ.get("HADOOP_CONF_DIR") or f"{os.environ.get('HADOOP_HOME')}/etc/hadoop"
     paths = [Path(directory, name) for name in ("core-site.xml", "hdfs-site.xml")]
     sites = [site_files.read(path) for path in paths if path.is_file()]

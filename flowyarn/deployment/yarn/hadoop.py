@@ -25,7 +25,12 @@ from flowyarn.errors import ConfigurationError
 from flowyarn.hadoop import site_files, viewfs
 from flowyarn.hadoop.application_directory import FILE_SYSTEMS_VARIABLE
 from flowyarn.hadoop.metastore.client import MetastoreSettings
-from flowyarn.hadoop.security.identity import apply_proxy_user, handed_over_tokens, owner_of
+from flowyarn.hadoop.security.identity import (
+    apply_proxy_user,
+    handed_over_tokens,
+    owner_of,
+    uses_kerberos,
+)
 from flowyarn.hadoop.security.kerberos import log_in, principal
 from flowyarn.hadoop.security.principals import local_name
 from flowyarn.hadoop.security.tokens import FILE_VARIABLE, Token
@@ -173,7 +178,7 @@ class HadoopConfiguration:
     @property
     def kerberos(self) -> bool:
         """Whether the cluster uses Kerberos authentication."""
-        return self.get("hadoop.security.authentication").lower() == "kerberos"
+        return uses_kerberos(self.values)
 
     @property
     def container_class_path(self) -> str:

@@ -15,7 +15,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from flowyarn.errors import AuthenticationError
+from flowyarn.errors import AuthenticationError, ConfigurationError
+from flowyarn.hadoop import site_files
 from flowyarn.hadoop.security.principals import local_name
 from flowyarn.hadoop.security.tokens import (
     FILE_VARIABLE,
@@ -32,6 +33,7 @@ from flowyarn.hadoop.security.tokens import (
 from flowyarn.system.user import PROXY_USER_VARIABLE, proxy_user, user_name
 
 _DELEGATION_KINDS: Final = (HDFS_KIND, RESOURCE_MANAGER_KIND, KMS_KIND, "HIVE_DELEGATION_TOKEN")
+_AUTHENTICATION_KEY: Final = "hadoop.security.authentication"
 #: Matches the messages with which a Hadoop server rejects a proxy user.
 IMPERSONATION_DENIED: Final = re.compile(
     "is not allowed to impersonate|Unauthorized connection for super-user"
@@ -49,8 +51,18 @@ def impersonation_error(server: str, detail: str) -> AuthenticationError:
 
 
 def uses_kerberos(site: Mapping[str, str]) -> bool:
-    """Return whether the Hadoop configuration `site` enables Kerberos."""
-    return site.get("hadoop.security.authentication", "").lower() == "kerberos"
+    """Return whether the Hadoop configuration `site` enables Kerberos.
+
+    Raises:
+        ConfigurationError: If `site` names an unknown authentication method.
+    """
+    method = site_files.substituted(site.get(_AUTHENTICATION_KEY, ""), site)
+    if method.lower() not in ("", "simple", "kerberos"):
+        raise ConfigurationError(
+            f"{_AUTHENTICATION_KEY} has the unsupported value {method!r}",
+            hint="set it to simple or kerberos in core-site.xml",
+        )
+    return method.lower() == "kerberos"
 
 
 def simple_user() -> str:

@@ -10,8 +10,8 @@ import pytest
 from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.properties_file import properties_file
 from flowyarn.errors import AuthenticationError, ConfigurationError
-from flowyarn.hadoop import site_files
-from flowyarn.hadoop.security.identity import handed_over_tokens
+from flowyarn.hadoop import hdfs, site_files
+from flowyarn.hadoop.security.identity import handed_over_tokens, uses_kerberos
 from flowyarn.hadoop.security.tokens import (
     FILE_VARIABLE,
     HDFS_KIND,
@@ -79,3 +79,19 @@ def test_each_token_owner_has_its_own_default_session(
     token_file.unlink()
     monkeypatch.setenv(PROXY_USER_VARIABLE, "alice")
     assert properties_file({}) == of_alice
+
+
+@pytest.mark.parametrize(
+    ("method", "expected"), [("", False), ("SIMPLE", False), ("Kerberos", True), ("${ours}", True)]
+)
+def test_authentication_method_may_have_any_case_and_variables(method: str, expected: bool) -> None:
+    assert uses_kerberos({"hadoop.security.authentication": method, "ours": "kerberos"}) is expected
+
+
+def test_misspelled_authentication_method_is_rejected(token_file: Path) -> None:
+    site = {"hadoop.security.authentication": "kerbros"}
+    token_file.with_name("core-site.xml").write_bytes(site_files.content(site))
+    with pytest.raises(ConfigurationError, match="unsupported value 'kerbros'"):
+        Preparation({})
+    with pytest.raises(ConfigurationError, match="unsupported value 'kerbros'"):
+        hdfs.client_settings("hdfs://name-node")

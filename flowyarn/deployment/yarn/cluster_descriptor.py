@@ -36,7 +36,7 @@ from flowyarn.deployment.yarn.skein_client import CLASSES_FILE, ApplicationReque
 from flowyarn.deployment.yarn.skein_patch import PATCH_FILE, write_patch
 from flowyarn.deployment.yarn.start_up import StartUp
 from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, skein_directory
-from flowyarn.errors import FlowyarnError
+from flowyarn.errors import ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop.application_directory import (
     APPLICATION_FILE,
     CONFIGURATION_FILE,
@@ -252,7 +252,13 @@ class YarnClusterDescriptor:
         """Kill the application and delete its files after a failed or interrupted deployment."""
         self._line.clear()
         with suppress(FlowyarnError):
-            self._prepared.resource_manager.kill(cluster.application_id)
+            try:
+                self._prepared.resource_manager.kill(cluster.application_id)
+            except ClusterUnreachableError:
+                print_to_stderr(
+                    "warning: the application may still be running, because YARN does not respond; "
+                    f"run `yarn application -kill {cluster.application_id}` later"
+                )
         with suppress(FlowyarnError):
             cluster.remove_files()
 

@@ -124,13 +124,20 @@ class ResourceManager:
 
     Args:
         hadoop: The Hadoop configuration, which provides the addresses and the user name.
+        sleep: Waits for a number of seconds during a failover.
+        clock: Returns a monotonic time in seconds.
     """
 
     def __init__(
-        self, hadoop: HadoopConfiguration, *, sleep: Callable[[float], None] = time.sleep
+        self,
+        hadoop: HadoopConfiguration,
+        *,
+        sleep: Callable[[float], None] = time.sleep,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._hadoop = hadoop
         self._sleep = sleep
+        self._clock = clock
         self._urls = hadoop.resource_manager_urls
         token = Credentials(hadoop.tokens).of_kind(RESOURCE_MANAGER_KIND)
         self._headers = {TOKEN_HEADER: token.url_string} if token else {}
@@ -339,7 +346,8 @@ class ResourceManager:
     ) -> Any:
         if query := urlencode(self._hadoop.impersonation):
             path += f"{'&' if '?' in path else '?'}{query}"
-        waited_s = 0.0
+        deadline_s = self._clock() + FAILOVER_TIMEOUT_S
+        has_waited = False
         while True:
             problems = []
             for url in list(self._urls):
@@ -356,12 +364,12 @@ class ResourceManager:
             # Retry only if there is a standby ResourceManager that can take over. Without high
             # availability, no response means that the ResourceManager is down or its address is
             # wrong.
-            if len(self._urls) == 1 or waited_s >= FAILOVER_TIMEOUT_S:
+            if len(self._urls) == 1 or self._clock() >= deadline_s:
                 raise self._unreachable(problems)
-            if not waited_s:
+            if not has_waited:
                 print_to_stderr("no YARN ResourceManager is active; waiting for one to take over")
             self._sleep(_FAILOVER_PAUSE_S)
-            waited_s += _FAILOVER_PAUSE_S
+            has_waited = True
 
     def _unreachable(self, problems: Sequence[str]) -> ClusterUnreachableError:
         several = len(self._urls) > 1
@@ -380,7 +388,7 @@ class _NotActiveError(Exception):
 
 
 #: All requests share one client, because its cookies avoid repeated Kerberos authentication.
-_CLIENT = HadoopWebClient(headers={"Accept": "application/json"})
+_CLIENT = HadoopWebClient(headers={"Accept": "application/json"}, retries=True)
 
 
 def queue_error(name: str, diagnostics: str, queue_names: Sequence[str]) -> ClusterError:
@@ -431,22 +439,23 @@ def _send_request(
             # A ResourceManager in standby responds with an HTML page.
             raise _NotActiveError("not the active ResourceManager")
         return json.loads(content) if content else None
-    message = _message(content)
-    # A redirect that cannot be followed or an empty 503 indicates a ResourceManager that is in
-    # standby or in transition.
+    name, message = _remote_exception(content)
+    # A redirect that cannot be followed or a 503 without a message indicates a ResourceManager that
+    # is in standby or in transition.
     if status == HTTPStatus.TEMPORARY_REDIRECT or (
         status == HTTPStatus.SERVICE_UNAVAILABLE and not message
     ):
-        raise _NotActiveError(f"not the active ResourceManager (HTTP status {status})")
-    raise _rejection_error(status, f"{url}: {message or response.reason}")
+        raise _NotActiveError(f"{name or 'not the active ResourceManager'} (HTTP status {status})")
+    raise _rejection_error(status, f"{url}: {message or name or response.reason}")
 
 
-def _message(content: bytes) -> str:
-    """Return YARN's error message, or "" if the web server itself generated the error."""
+def _remote_exception(content: bytes) -> tuple[str, str]:
+    """Return the class name and the message of YARN's exception, each "" if it is missing."""
     try:
-        return str(json.loads(content)["RemoteException"]["message"])
-    except (ValueError, KeyError, TypeError):
-        return ""
+        exception = json.loads(content)["RemoteException"]
+        return str(exception.get("exception") or ""), str(exception.get("message") or "")
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return "", ""  # the web server itself generated the error
 
 
 def _rejection_error(status: int, detail: str) -> ClusterError:

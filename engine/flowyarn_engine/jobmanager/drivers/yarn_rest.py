@@ -1,7 +1,7 @@
 """Queries to YARN's REST APIs that explain container exits and pending container requests.
 
-Each request blocks for at most TIMEOUT_S. The functions return an empty result instead of raising
-an error, because the results mainly serve to improve messages.
+Each request blocks for at most TIMEOUT_S, and is retried after a server error. The functions return
+an empty result instead of raising an error, because the results mainly serve to improve messages.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _SKEIN_MEMORY = re.compile(
 
 _ACCEPT_JSON: Final = {"Accept": "application/json"}
 
-_client = HadoopWebClient(headers=_ACCEPT_JSON)
+_client = HadoopWebClient(headers=_ACCEPT_JSON, retries=True)
 
 
 def log_in(keytab: Keytab | None) -> None:
@@ -70,7 +70,7 @@ def log_in(keytab: Keytab | None) -> None:
     token = container_credentials().of_kind(RESOURCE_MANAGER_KIND)
     if keytab is None and token is not None:
         headers[TOKEN_HEADER] = token.url_string
-    _client = HadoopWebClient(keytab, headers)
+    _client = HadoopWebClient(keytab, headers, retries=True)
 
 
 def container_end(node_url: str, container_id: str) -> str | None:

@@ -15,12 +15,13 @@ class Yarn:
 
     `answers` maps a path below `/ws/v1/cluster` to a JSON value, raw bytes or an HTTP status code.
     For a status code, `bodies` can replace YARN's error body to simulate an error that does not
-    originate in YARN.
+    originate in YARN. `failures` lists the statuses and bodies of the next responses, for any path.
     """
 
     def __init__(self) -> None:
         self.answers: dict[str, Any] = {}
         self.bodies: dict[str, bytes | None] = {}
+        self.failures: list[tuple[int, bytes]] = []
         self.requests: list[tuple[str, str, bytes]] = []
         yarn = self
 
@@ -34,6 +35,8 @@ class Yarn:
                 if isinstance(answer, int):
                     refusal = {"RemoteException": {"message": "no"}}
                     status, answer = answer, yarn.bodies.get(path) or refusal
+                if yarn.failures:
+                    status, answer = yarn.failures.pop(0)
                 data = answer if isinstance(answer, bytes) else json.dumps(answer).encode()
                 self.send_response(status)
                 kind = "text/html" if answer == "standby" else "application/json"

@@ -136,6 +136,16 @@ def test_ctrl_c_during_submission_kills_application(
     assert ("PUT", killed, b'{"state": "KILLED"}') in yarn.requests
 
 
+def test_rollback_warns_if_it_cannot_reach_yarn(
+    yarn: Any, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    yarn.answers["/apps/application_1_0001/state"] = "standby"
+    monkeypatch.setattr(YarnClusterDescriptor, "_request", lambda *_: None)
+    with YarnClusterDescriptor(VALUES) as descriptor, pytest.raises(KeyboardInterrupt):
+        descriptor.deploy(Payload(mode="session"))
+    assert "yarn application -kill application_1_0001" in capsys.readouterr().err
+
+
 def test_ctrl_c_during_jvm_startup_aborts_before_submission(
     yarn: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

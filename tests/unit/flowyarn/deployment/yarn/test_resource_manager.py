@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
-from flowyarn.deployment.yarn.resource_manager import FAILOVER_TIMEOUT_S, ResourceManager
+from flowyarn.deployment.yarn.resource_manager import FAILOVER_TIMEOUT_S, TIMEOUT_S, ResourceManager
 from flowyarn.errors import ClusterError, ClusterUnreachableError
+from flowyarn_engine.jobmanager.drivers import yarn_rest
 
 APP = {
     "id": "application_1_0001",
@@ -22,6 +23,8 @@ APP = {
     "runningContainers": 2,
 }
 METRICS = {"clusterMetrics": {"totalMB": 10000, "availableMB": 3000}}
+#: YARN's response to an exception that has no message.
+EXCEPTION = json.dumps({"RemoteException": {"exception": "NullPointerException"}}).encode()
 
 
 def test_application_reports_are_parsed(yarn: Any, hadoop: HadoopConfiguration) -> None:
@@ -151,11 +154,29 @@ def test_listing_running_nodes_waits_until_a_node_manager_has_registered_again(
 def test_wait_for_active_resource_manager_times_out(yarn: Any, hadoop: HadoopConfiguration) -> None:
     yarn.answers["/metrics"] = 307
     pauses: list[float] = []
+    manager = ResourceManager(
+        pair(hadoop, yarn.address), sleep=pauses.append, clock=lambda: sum(pauses)
+    )
     with pytest.raises(ClusterUnreachableError, match="became active within 60 s") as raised:
-        ResourceManager(pair(hadoop, yarn.address), sleep=pauses.append).metrics()
+        manager.metrics()
     assert sum(pauses) == FAILOVER_TIMEOUT_S
     assert "127.0.0.1:1: Connection refused" in str(raised.value)
     assert "HTTP status 307" in str(raised.value)
+
+
+def test_wait_for_active_resource_manager_includes_the_time_of_requests(
+    yarn: Any, hadoop: HadoopConfiguration
+) -> None:
+    """A request to a silent host takes `TIMEOUT_S`, which is much longer than a pause."""
+    yarn.answers["/metrics"] = 307
+    manager = ResourceManager(
+        pair(hadoop, yarn.address),
+        sleep=lambda _: None,
+        clock=lambda: len(yarn.requests) * TIMEOUT_S,
+    )
+    with pytest.raises(ClusterUnreachableError, match="became active within 60 s"):
+        manager.metrics()
+    assert len(yarn.requests) * TIMEOUT_S == FAILOVER_TIMEOUT_S
 
 
 def pair(hadoop: HadoopConfiguration, address: str) -> HadoopConfiguration:
@@ -186,6 +207,51 @@ def test_http_error_raises_cluster_error(yarn: Any, hadoop: HadoopConfiguration)
     yarn.answers["/metrics"] = 500
     with pytest.raises(ClusterError, match="HTTP status 500"):
         ResourceManager(hadoop).metrics()
+
+
+@pytest.mark.parametrize("status", [500, 503])
+def test_get_request_is_retried_after_a_server_error(
+    yarn: Any, hadoop: HadoopConfiguration, status: int
+) -> None:
+    yarn.answers["/metrics"] = METRICS
+    yarn.failures = [(status, EXCEPTION)]
+    assert ResourceManager(hadoop).metrics()["totalMB"] == 10000
+
+
+def test_kill_is_retried_after_a_server_error(yarn: Any, hadoop: HadoopConfiguration) -> None:
+    yarn.answers["/apps/a/state"] = {"state": "KILLED"}
+    yarn.failures = [(503, EXCEPTION)]
+    ResourceManager(hadoop).kill("a")
+    assert [method for method, _, _ in yarn.requests] == ["PUT", "PUT"]
+
+
+def test_job_manager_learns_that_an_application_runs_despite_a_server_error(yarn: Any) -> None:
+    """Without an answer, it would count that application's jobs as lost."""
+    yarn.answers["/apps/application_1_0001"] = {"app": APP}
+    yarn.failures = [(503, EXCEPTION)]
+    assert yarn_rest.has_ended([f"http://{yarn.address}"], "application_1_0001") is False
+
+
+def test_attempt_diagnostics_survive_an_error_page(yarn: Any, hadoop: HadoopConfiguration) -> None:
+    page = b"<th>Diagnostics Info:</th><td>no Java</td>"
+    yarn.answers["/cluster/appattempt/appattempt_1_0001_000002"] = page
+    yarn.failures = [(500, b"<html>error</html>")]
+    assert ResourceManager(hadoop).attempt_diagnostics("application_1_0001", 2) == "no Java"
+
+
+def test_persistent_exception_in_yarn_is_named(yarn: Any, hadoop: HadoopConfiguration) -> None:
+    yarn.failures = [(503, EXCEPTION)] * 10
+    with pytest.raises(ClusterError) as raised:
+        ResourceManager(hadoop).metrics()
+    assert "NullPointerException (HTTP status 503)" in str(raised.value)
+    assert len(yarn.requests) == 3
+
+
+def test_rejected_submission_is_not_repeated(yarn: Any, hadoop: HadoopConfiguration) -> None:
+    yarn.answers["/apps"] = 503
+    with pytest.raises(ClusterError, match="YARN rejected a request"):
+        ResourceManager(hadoop).submit({})
+    assert len(yarn.requests) == 1
 
 
 def test_killing_an_application_sends_a_rest_request(

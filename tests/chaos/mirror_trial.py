@@ -9,7 +9,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -53,6 +53,9 @@ _AFTER_CHECKPOINT_S: Final = (0.0, 0.3)
 _STATEMENT_S: Final = (0.7, 1.7)
 #: The polling interval for the lake table, in seconds.
 _POLL_S: Final = 0.25
+#: The number of unchecked versions above which the writers pause during a check. On a slow
+#: machine, the job commits faster than the reader checks, so the backlog would grow without limit.
+_MAX_BACKLOG: Final = 20
 
 
 class Environment:
@@ -303,7 +306,9 @@ class MirrorTrial(Trial):
 
     def _is_copied(self) -> bool:
         """Return whether the lake table contains the current job's snapshot."""
-        self._check_history()
+        backlog = len(self._mirror.versions()) - self._checked_versions
+        with self._source.paused() if backlog > _MAX_BACKLOG else nullcontext():
+            self._check_history()
         return self._history.generation == self._source.generation
 
     def _compare(self) -> None:
